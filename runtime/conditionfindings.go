@@ -85,7 +85,7 @@ func findMassDelete(s *inspection) {
 			if !d.FirstWritten.IsZero() {
 				hint += " --deleted-since " + d.FirstWritten.UTC().Format(time.RFC3339)
 			}
-			if c := t.MassChange; c != nil && c.Purged > 0 && s.now.Sub(c.Last) < recentFor { // the journal has newer values than a backup
+			if c := t.MassChange; c != nil && s.now.Sub(c.Last) < recentFor { // the journal is newer than a backup
 				hint = massChangeHint(c, s.Store.Path)
 			}
 			s.add(hint, "%d keys of table %s deleted since %s", d.Removed, t.Name, d.Since.UTC().Format(time.RFC3339))

@@ -66,7 +66,7 @@ func (b *Builder) openJournal(f *Fold, follow *follower.Config) (err error) {
 	}
 	cfg := journal.Config{MaxAge: b.o.Journal.MaxAge, MaxBytes: b.o.Journal.MaxBytes, Scope: b.o.Scope, Log: k.log}
 	for _, t := range b.tables {
-		r.redacted = append(r.redacted, t.redacted())
+		r.redacted, t.churn.journal = append(r.redacted, t.redacted()), r
 		if t.Schema.NoJournal || t.Schema.Owner != nil { // a revert would delete the rows of live sessions, and restore those of dead ones
 			cfg.Excluded = append(cfg.Excluded, t.Schema.Key())
 			continue

@@ -37,8 +37,8 @@ type MassDelete struct {
 	Since   time.Time `json:"since"`
 	Last    time.Time `json:"last"`
 	Removed uint64    `json:"removed"`
-	// FirstRevision is the revision of the first delete, so an artifact with a lower cursor predates them all. FirstWritten
-	// is its time on the server. Both are zero if a repair made the deletes.
+	// FirstRevision is the revision of the first delete, so an artifact with a lower cursor predates them all.
+	// FirstWritten is its time on the server. Both are zero if a repair made the deletes.
 	FirstRevision uint64    `json:"first_revision,string"`
 	FirstWritten  time.Time `json:"first_written,omitzero"`
 }
@@ -46,7 +46,7 @@ type MassDelete struct {
 // tableChurn connects a table with its churn.Watch.
 type tableChurn struct {
 	*churn.Watch
-	noted bool // the Watch gets each update
+	journal *recorder // of the fold, if it has one; the Watch then gets each update
 
 	commit   churn.Commit // the one in progress
 	hasNotes bool
@@ -75,9 +75,9 @@ func (w *warnings) due(last time.Time) bool {
 // watchChurn gives each table its Watch. Only a fold with a journal looks up the row that each update replaces.
 func (k *tableSink) watchChurn(o *Options) {
 	for _, t := range k.tables {
-		t.churn.noted = o.Journal != JournalOptions{}
 		t.churn.Watch = churn.New(churn.Config{
-			DeletesAt: cmp.Or(o.MassDeleteAt, DefaultMassDeleteAt), Owned: t.Schema.Owner != nil, Noted: t.churn.noted,
+			DeletesAt: cmp.Or(o.MassDeleteAt, DefaultMassDeleteAt), Owned: t.Schema.Owner != nil,
+			Noted: o.Journal != JournalOptions{},
 		})
 	}
 }
@@ -96,12 +96,15 @@ func (f *Fold) countRows(ctx context.Context) (task.Next, error) {
 // noteChurn notes an update that replaces old. unmarked is as in churn.Update.
 func (t *table) noteChurn(l *eventLink, old *rowcodec.Row, unmarked bool) {
 	u, removed := l.update, l.event.op.Removes() && !l.update.Rejected
-	if !t.churn.noted || !old.Exists || !removed && u.Op != OpPut {
+	if t.churn.journal == nil || !old.Exists || !removed && u.Op != OpPut {
 		return
 	}
 	update := churn.Update{
 		Key: u.Key, Revision: u.Version.Seq(), At: u.UnixNano, Written: old.UnixNano, Rows: t.churn.commit.Before,
 		Removed: removed, Unmarked: unmarked,
+	}
+	if skip := t.churn.journal.skips[l.batch]; skip.Open {
+		update.SeenUntil = max(skip.After.UnixNano, old.UnixNano) // the first is 0 if it is unknown
 	}
 	t.churn.hasNotes = true
 	t.churn.Note(update, func() churn.Difference {
@@ -161,7 +164,8 @@ func (k *tableSink) warnOfMassChanges() {
 		var s TableStatus
 		t.addChurn(&s)
 		if m := s.MassChange; m != nil && t.churn.changeWarnings.due(m.Last) {
-			k.log.Warn("fold: mass change", "table", t.Name, "overwritten", m.Overwritten, "removed", m.Removed, "rows", m.Rows, "within", m.Within)
+			k.log.Warn("fold: mass change", "table", t.Name, "overwritten", m.Overwritten, "removed", m.Removed,
+				"rows", m.Rows, "within", m.Within)
 		}
 		if s.MassDelete != nil {
 			k.warnOfMassDelete(t, churn.Delete(*s.MassDelete))

@@ -34,9 +34,9 @@ type TableStatus struct {
 	UnknownEnumNames uint64 `json:"unknown_enum_names,omitempty"`
 	// MassDelete is the latest one since Start.
 	MassDelete *MassDelete `json:"mass_delete,omitempty"`
-	// ChangedMinute and ChangedHour are the share of the rows that were deleted in that time, or got another value apart
-	// from their status. MassChange is the latest one since Start. They need a journal, and are not kept for a table that
-	// drops expired rows.
+	// ChangedMinute and ChangedHour are the share of the rows that were deleted in that time, or got another value
+	// apart from their status. MassChange is the latest one since Start. They need a journal, and are not kept for a
+	// table that drops expired rows.
 	ChangedMinute float64     `json:"changed_minute,omitempty"`
 	ChangedHour   float64     `json:"changed_hour,omitempty"`
 	MassChange    *MassChange `json:"mass_change,omitempty"`
@@ -235,6 +235,9 @@ func (k *tableSink) tableFitness() []TableStatus {
 
 // addStats fills in the counters of a status that has its tables.
 func (k *tableSink) addStats(out *Status) {
+	for i, t := range k.tables {
+		t.addChurn(&out.Tables[i]) // before the lock, for which commits wait
+	}
 	s := &k.stats
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -252,7 +255,6 @@ func (k *tableSink) addStats(out *Status) {
 		if n := t.count.Shown.Load(); n >= 0 {
 			ts.Rows = new(uint64(n))
 		}
-		t.addChurn(ts)
 		ts.Writes = t.writes.snapshot()
 		out.Rejections += ts.Rejections
 	}

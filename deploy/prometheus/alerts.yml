@@ -148,7 +148,7 @@ groups:
         annotations:
           summary: Fold {{ $labels.fold }} receives no updates, on {{ $value }} of its nodes
           nodes: *nodes
-          description: NATS is unreachable, or a repair is running. Reads may be stale.
+          description: NATS is unreachable or refuses the node, or a repair is running. Reads may be stale.
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldwatchdown
 
       # fold apply changes up to 30% of the rows without --force. The next two alerts are only warnings for a change of that size.

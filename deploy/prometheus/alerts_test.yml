@@ -110,7 +110,7 @@ tests:
             exp_annotations:
               summary: Fold edge receives no updates, on 1 of its nodes
               nodes: a
-              description: NATS is unreachable, or a repair is running. Reads may be stale.
+              description: NATS is unreachable or refuses the node, or a repair is running. Reads may be stale.
               runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldwatchdown
 
   - interval: 15s
@@ -325,7 +325,7 @@ tests:
             exp_annotations:
               summary: Fold edge receives no updates, on 3 of its nodes
               nodes: a b c
-              description: NATS is unreachable, or a repair is running. Reads may be stale.
+              description: NATS is unreachable or refuses the node, or a repair is running. Reads may be stale.
               runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldwatchdown
 
   # The heartbeats of a fail from 1m to 5m. The permit of b fails only briefly, and its other parts have their own alerts.

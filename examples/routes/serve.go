@@ -39,7 +39,8 @@ func serve(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	drain := fs.Duration("drain", 5*time.Second,
 		"with --server, how long /readyz fails before the listeners close, so that a load balancer notices")
 	join := fs.Bool("join", false, "join the fleets of the buckets, for fold wait and fold top")
-	name := fs.String("name", "", "with --join, the `name` of this node, unique in the fleet (default: the host's name)")
+	name := fs.String("name", "",
+		"with --join, the `name` of this node, unique in the fleet (default: the host's name)")
 	forgetAfter := fs.Duration("forget-after", 0, "with --join, how long the fleet waits for this node after its last heartbeat; only another running node then removes it (default: until it is back)")
 	strict := fs.Bool("strict-readiness", false, "with --join, fail /readyz and all requests whenever fold wait could pass without this node")
 	if err := quickstart.ParseFlags(fs, args); err != nil {

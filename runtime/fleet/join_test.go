@@ -211,7 +211,8 @@ func TestAStallPutsOffAnswersAndCountsOnlyBriefly(t *testing.T) {
 			b.spend(t.Context(), began)
 			return time.Since(began) - work
 		}
-		if stall, next := sleepAfter(time.Hour), sleepAfter(time.Second); stall != time.Minute || next != 9*time.Second {
+		stall, next := sleepAfter(time.Hour), sleepAfter(time.Second)
+		if stall != time.Minute || next != 9*time.Second {
 			t.Errorf("slept for %v after the stall, and for %v after the next answer", stall, next)
 		}
 	})

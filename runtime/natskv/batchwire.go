@@ -43,8 +43,8 @@ type batchAttempt struct {
 	lead  int // messages before those of the operations
 	msgs  []*nats.Msg
 	inbox string
-	// replies is our own channel, since SubscribeSync allocates 512 KiB. It is nil for up to two messages. They are sent
-	// one after the other anyway, so they are plain requests, which spare every server of a cluster a subscription.
+	// replies is our own channel, since SubscribeSync allocates 512 KiB. It is nil for up to two messages. They are
+	// sent one after the other anyway, so they are plain requests, which spare a cluster's servers a subscription.
 	replies chan *nats.Msg
 }
 

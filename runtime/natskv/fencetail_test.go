@@ -124,7 +124,8 @@ func (l *slowLeader) create(_ int, key string) error {
 
 func wantAtMost(t *testing.T, got, most writeCost) {
 	t.Helper()
-	if got.sent > most.sent || got.stored > most.stored || got.batched > most.batched || got.roundTrips > most.roundTrips {
+	if got.sent > most.sent || got.stored > most.stored || got.batched > most.batched ||
+		got.roundTrips > most.roundTrips {
 		t.Errorf("the writes took %+v, want at most %+v", got, most)
 	}
 }
@@ -220,8 +221,8 @@ func TestALostMessageOrReplyHoldsUpNoOtherFencedWrite(t *testing.T) {
 						most = writeCost{sent: 160, stored: 80, batched: 8, roundTrips: 30}
 					}
 					wantAtMost(t, l.run(4, 10, l.create), most)
-					wantAtMost(t, l.run(4, 10, func(caller int, key string) error { return l.create(caller, key+".later") }),
-						writeCost{sent: 80, stored: 40, roundTrips: 10})
+					later := func(caller int, key string) error { return l.create(caller, key+".later") }
+					wantAtMost(t, l.run(4, 10, later), writeCost{sent: 80, stored: 40, roundTrips: 10})
 					if err := <-result; !errors.Is(err, kv.ErrOutcomeUnknown) {
 						t.Errorf("the write without a reply returned %v", err)
 					}

@@ -26,7 +26,7 @@ type Log interface {
 	IsFull(err error) bool
 	// Room returns what is left within those limits, for writes to keys that begin with prefix. That is empty or ends in a dot.
 	Room(ctx context.Context, prefix string) (Room, error)
-	// IsAccountFull reports whether a write was refused, with nothing stored, because of the account's limit on storage.
+	// IsAccountFull reports whether a write was refused, with nothing stored, at the account's limit on storage.
 	IsAccountFull(err error) bool
 	// AccountRoom returns the bytes that the bucket can store within that limit. Not every writer may ask for it.
 	AccountRoom(ctx context.Context) (int64, error)

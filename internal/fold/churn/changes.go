@@ -21,7 +21,7 @@ func (c *Change) changed() uint64 { return c.Overwritten + c.Removed }
 // is steady, the product is the window. For a job that rewrites or sweeps a table, it is the job's period.
 const (
 	unusualInAMinute = 90 * time.Minute
-	unusualInAnHour  = 8 * time.Hour
+	unusualInAnHour  = 16 * time.Hour // longer than a working day or a night
 )
 
 // judge looks for a mass change and a mass delete that end at the latest change.
@@ -30,12 +30,14 @@ func (w *Watch) judge(now time.Time) {
 	if w.size < 0 || l.at == 0 {
 		return
 	}
-	minuteAgo, reported := l.at-int64(time.Minute), w.report.Change.Last.UnixNano()
 	if l.unjudged > 0 {
 		l.unjudged = 0
-		minute := w.unusual(w.changedAfter(minuteAgo), unusualInAMinute)
+		lastMinute := w.changedAfter(l.at - int64(time.Minute))
+		w.findFirstBurst(now, lastMinute)
+		minute := w.unusual(lastMinute, unusualInAMinute)
 		// Rows that were reported don't count again. Otherwise each ordinary edit would renew the alert for an hour.
-		hour := w.unusual(w.changedAfter(max(l.at-int64(time.Hour), reported)), unusualInAnHour)
+		from := max(l.at-int64(time.Hour), w.report.Change.Last.UnixNano())
+		hour := w.unusual(w.changedAfter(from), unusualInAnHour)
 		switch {
 		case w.isShare(minute.changed(), minute.Rows, 10):
 			w.found(minute, "1m")
@@ -44,17 +46,12 @@ func (w *Watch) judge(now time.Time) {
 		}
 		w.lost(minute.Removed)
 	}
-	if reported <= minuteAgo {
-		if first, ok := w.firstChange(now, minuteAgo); ok {
-			w.found(first, "1m")
-			w.lost(first.Removed)
-		}
-	}
+	w.confirmFirstBurst(now)
 }
 
 func (w *Watch) found(c Change, within string) {
 	if c.Last.After(w.report.Change.Last) {
-		c.Within = within
+		c.Within, c.Overwritten = within, min(c.Overwritten, uint64(w.size)) // an estimate may be too high
 		w.report.Change = c
 	}
 }
@@ -75,10 +72,8 @@ func (w *Watch) changedAfter(from int64) (rows []row) {
 
 // unusual returns the largest set of these rows whose share of the table, times its least age, reaches the bar.
 func (w *Watch) unusual(rows []row, bar time.Duration) (largest Change) {
-	rows = slices.DeleteFunc(rows, func(r row) bool { return r.age < bar })
-	slices.SortFunc(rows, func(a, b row) int { return cmp.Compare(b.age, a.age) })
 	c := Change{Rows: uint64(w.size)}
-	for _, r := range rows {
+	for _, r := range oldestFirst(rows, func(r row) bool { return r.age >= bar }) {
 		w.add(&c, r)
 		if float64(c.changed())*float64(r.age) >= float64(c.Rows)*float64(bar) {
 			largest = c
@@ -102,26 +97,9 @@ func (w *Watch) add(c *Change, r row) {
 	}
 }
 
-// firstChange finds a mass change in a new bucket, whose values are all young. It is one burst, which has changed
-// each of its rows once. It counts only when it has not been repeated for longer than those values had stood.
-func (w *Watch) firstChange(now time.Time, from int64) (c Change, ok bool) {
-	c.Rows = uint64(w.size)
-	var rows, otherChanges int64
-	var ages float64
-	began := w.latest.at
-	for _, r := range w.rows {
-		if r.changes != 1 || r.at <= from {
-			otherChanges += int64(r.changes)
-			continue
-		}
-		w.add(&c, r)
-		rows, ages, began = rows+1, ages+float64(r.age), min(began, r.at)
-	}
-	if !w.isNew(int(c.Rows)) || !w.isShare(c.changed(), c.Rows, 4) || 4*otherChanges > rows {
-		return c, false
-	}
-	age := time.Duration(ages / float64(rows))
-	wereThereTogether := 3*age >= time.Duration(w.latest.at-began)
-	stands := now.Sub(w.latest.noted) >= max(age*3/2, 2*time.Second)
-	return c, wereThereTogether && (stands || age >= young)
+// oldestFirst returns the rows that keep accepts, by the age of what their change has replaced.
+func oldestFirst(rows []row, keep func(row) bool) []row {
+	rows = slices.DeleteFunc(slices.Clone(rows), func(r row) bool { return !keep(r) })
+	slices.SortFunc(rows, func(a, b row) int { return cmp.Compare(b.age, a.age) })
+	return rows
 }

@@ -6,7 +6,7 @@
 // the share of a table that has changed by the age of the old values. The store has those ages, so a node that has just
 // started needs no time to learn.
 //
-// Two accidents hit only young values, and have rules of their own: the wipe of a busy table, and the first change of a
+// Two accidents hit only young values, and have rules of their own: the wipe of a busy table, and the first burst in a
 // new bucket, as when somebody tries the alerts out.
 package churn
 
@@ -22,8 +22,13 @@ const (
 	minRows = 20
 	// young is the age below which a row may be part of a table's ordinary turnover, whatever else is known.
 	young = 15 * time.Minute
-	// presumedAge is the least age of a value from before the start, whose time a status has overwritten.
-	presumedAge = 6 * time.Hour
+	// A status overwrites the time of a value. If that was before the start, each minute for which the value is then
+	// seen to stand counts presumedFactor times, up to presumedAge.
+	presumedFactor, presumedAge = 24, 6 * time.Hour
+	// busyAfter is the number of changes from which the overwrites of a row are its routine, also after a night's rest.
+	busyAfter = 10
+	// A Watch remembers a removed row and the table's size for shortMemory. Other rows outlast a long weekend.
+	shortMemory, longMemory = 2 * time.Hour, 4 * 24 * time.Hour
 	// maxSample is the number of rows above which a Watch halves the share of the keys that it follows.
 	maxSample = 2048
 )
@@ -48,13 +53,23 @@ type Watch struct {
 	size   int64          // the table's rows, or -1 if they are not counted
 	rows   map[uint64]row // those written lately, by the hash of the key
 	halved int            // it follows the keys whose hashes begin with that many zero bits
+	first  update         // the first that Note has got
 	latest latest
-	slots  []slot // of the last minutes' commits
+	burst  firstBurst
+	slots  []slot // of the commits within shortMemory
 	report Report
+
+	forgotAt, deletedAt time.Time
 
 	// From the first Note of a commit until Committed, size and slots lag behind rows.
 	committing bool
 	lostSoFar  uint64 // the most rows that a verdict has found lost in that time
+}
+
+// update is the place of an update in the bucket.
+type update struct {
+	at       int64
+	revision uint64
 }
 
 // latest describes the changes that Note has got last.
@@ -70,6 +85,7 @@ type latest struct {
 type row struct {
 	born, since int64 // when the row, and its present value, were first known to be there
 	touched     int64
+	gone        bool
 	presumed    bool // the value may be far older than since
 
 	// The change that has replaced the oldest value within an hour, if changes is not 0.
@@ -93,6 +109,8 @@ type Update struct {
 	Revision uint64
 	// At is its time on the server, or 0 for now. Written is that of the value that it replaces.
 	At, Written int64
+	// SeenUntil is the time after which the fold may have missed writes of the key, or 0 if it has missed none.
+	SeenUntil int64
 	// Unmarked is true if an audit or a repair has found the row missing.
 	Removed, Unmarked bool
 	// Rows is Commit.Before of its commit.
@@ -121,12 +139,19 @@ func (w *Watch) Note(u Update, compare func() Difference) {
 	if u.At == 0 {
 		u.At = time.Now().UnixNano()
 	}
+	if w.first.at == 0 {
+		w.first = update{u.At, u.Revision}
+	}
 	r, known := w.rows[hash]
 	if known && u.Revision != 0 && r.revision == u.Revision { // a failed commit is repeated
 		return
 	}
-	if !known || r.born == 0 {
-		r.born, r.since, r.presumed = u.Written, u.Written, false
+	if !known || r.gone {
+		// An old row that is put back is as old as before. So a wrong prune is found when it runs again.
+		if putBack := r.gone && r.age >= unusualInAMinute && r.changes < busyAfter; !putBack {
+			r.born = u.Written
+		}
+		r.since, r.presumed, r.gone = u.Written, false, false
 	}
 	difference := Other
 	if !u.Removed {
@@ -158,21 +183,30 @@ func (w *Watch) advance(u Update) {
 }
 
 func (r *row) change(u Update) {
-	age := time.Duration(u.At - r.since)
-	if u.Removed {
-		age = time.Duration(u.At - r.born)
-	}
-	if r.presumed && (!u.Removed || age >= young) { // a job that was running at the start ends soon
-		age = max(age, presumedAge)
-	}
+	age := r.ageAt(u)
 	if r.changes == 0 || age >= r.age || time.Duration(u.At-r.at) > time.Hour {
 		r.at, r.age, r.removed, r.unmarked = u.At, age, u.Removed, u.Unmarked
 	}
-	r.since, r.presumed, r.changedAt = u.At, false, u.At
+	r.since, r.presumed, r.gone, r.changedAt = u.At, false, u.Removed, u.At
 	r.changes++
-	if u.Removed {
-		r.born = 0
+}
+
+// ageAt returns how long the row that u removes, or the value that it replaces, is known to have stood.
+func (r *row) ageAt(u Update) time.Duration {
+	from, until := r.since, u.At
+	switch {
+	case u.Removed:
+		from = r.born
+	case r.changes >= busyAfter:
+		return 0
+	case u.SeenUntil != 0:
+		until = min(until, u.SeenUntil)
 	}
+	age := time.Duration(max(until-from, 0))
+	if r.presumed && age < presumedAge {
+		return min(presumedFactor*age, presumedAge)
+	}
+	return age
 }
 
 func (w *Watch) follows(hash uint64) bool { return hash>>(64-w.halved) == 0 }
@@ -190,11 +224,11 @@ func (w *Watch) keep(hash uint64, r row) {
 
 // forget drops the rows that no verdict needs. The store has the time of a row's last write.
 func (w *Watch) forget(now time.Time) {
-	keepsYoung := w.isNew(len(w.rows) << w.halved)
+	w.forgotAt = now
 	maps.DeleteFunc(w.rows, func(_ uint64, r row) bool {
 		idle := time.Duration(now.UnixNano() - r.touched)
-		shortLived := r.born == 0 && r.age < young && !keepsYoung
-		return idle > 2*time.Hour || shortLived && idle > time.Minute
+		shortLived := r.gone && r.age < young && w.burst.rows == 0
+		return idle > longMemory || r.gone && idle > shortMemory || shortLived && idle > time.Minute
 	})
 	switch {
 	case len(w.rows) == 0:
@@ -202,12 +236,6 @@ func (w *Watch) forget(now time.Time) {
 	case len(w.rows) < maxSample/8 && w.halved > 0:
 		w.halved--
 	}
-}
-
-// isNew reports whether the bucket has had so few writes that a table with these rows can't have a routine yet.
-func (w *Watch) isNew(rows int) bool {
-	const otherKeys = 256 // such as those of a fence
-	return w.latest.revision <= uint64(4*rows+otherKeys)
 }
 
 // Report is what a Watch has found since its start.
@@ -229,24 +257,26 @@ func (w *Watch) Report(rows int64) Report {
 	}
 	if !w.committing {
 		w.judge(now)
-		w.forget(now)
+		if now.Sub(w.forgotAt) >= time.Minute {
+			w.forget(now)
+		}
 	}
 	w.report.Minute, w.report.Hour = w.share(now, time.Minute), w.share(now, time.Hour)
 	return w.report
 }
 
 func (w *Watch) share(now time.Time, window time.Duration) float64 {
+	if w.size < 0 || time.Duration(now.UnixNano()-w.latest.at) > window {
+		return 0
+	}
 	var changed, removed int64
 	for _, r := range w.rows {
 		if r.changes > 0 && time.Duration(now.UnixNano()-r.changedAt) <= window {
 			changed += 1 << w.halved
-			if r.born == 0 {
+			if r.gone {
 				removed += 1 << w.halved
 			}
 		}
-	}
-	if w.size < 0 {
-		return 0
 	}
 	return min(float64(changed)/float64(max(w.size+removed, 1)), 1)
 }

@@ -1,9 +1,6 @@
 package churn
 
-import (
-	"slices"
-	"time"
-)
+import "time"
 
 // Delete is a run of deletes in which the table has lost many rows. Since and Last are when they were applied.
 type Delete struct {
@@ -39,7 +36,9 @@ func (w *Watch) Committed(c Commit) Delete {
 	defer w.mu.Unlock()
 	now := time.Now()
 	w.committing, w.size = false, c.After
-	w.slots = slices.DeleteFunc(w.slots, func(s slot) bool { return now.Sub(s.began) > young })
+	for len(w.slots) > 0 && now.Sub(w.slots[0].began) > shortMemory {
+		w.slots = w.slots[1:]
+	}
 	if len(w.slots) == 0 || now.Sub(w.slots[len(w.slots)-1].began) >= slotLength {
 		w.slots = append(w.slots, slot{began: now, before: c.Before, fewest: c.Before, most: c.Before})
 	}
@@ -50,6 +49,7 @@ func (w *Watch) Committed(c Commit) Delete {
 			s.deletes = Delete{Since: now, FirstRevision: c.FirstRevision, FirstWritten: c.FirstWritten}
 		}
 		s.deletes.Last, s.deletes.Removed = now, s.deletes.Removed+c.Removed
+		w.deletedAt = now
 		w.lost(max(w.shrunk(now), w.lostSoFar))
 	}
 	w.lostSoFar = 0
@@ -58,15 +58,9 @@ func (w *Watch) Committed(c Commit) Delete {
 
 // lastMinute splits the slots at a minute before the latest delete.
 func (w *Watch) lastMinute() (earlier, recent []slot) {
-	var latest time.Time
-	for _, s := range w.slots {
-		if s.deletes.Removed > 0 {
-			latest = s.deletes.Last
-		}
-	}
-	i := slices.IndexFunc(w.slots, func(s slot) bool { return latest.Sub(s.began) <= time.Minute })
-	if i < 0 {
-		return w.slots, nil
+	i := len(w.slots)
+	for i > 0 && w.deletedAt.Sub(w.slots[i-1].began) <= time.Minute {
+		i--
 	}
 	return w.slots[:i], w.slots[i:]
 }
@@ -85,23 +79,25 @@ func (w *Watch) shrunk(now time.Time) uint64 {
 	if w.size < 0 || deletes < w.deleteLimit() {
 		return deletes
 	}
-	if deletes < 3*w.usualDeletes(earlier) {
-		return 0
-	}
 	var had int64
 	for _, s := range recent {
 		had = max(had, s.most)
 	}
-	// The ages find the loss of old rows. Of young ones, only the wipe of a table that is never near empty is an accident.
-	if w.cfg.Noted && !w.isNew(int(had)) {
+	if w.cfg.Noted && !isNew(w.latest.revision, uint64(had)) { // only rows that the table has had all along count
+		had = recent[0].before
 		for _, s := range earlier {
 			had = min(had, s.fewest)
 		}
-		if had = min(had, recent[0].before); now.Sub(w.started) < young || w.size > had/4 {
+		// Until the node has seen an hourly sweep, it can tell only a wipe from that.
+		if watched := now.Sub(w.started); watched < young || watched < shortMemory && w.size > had/4 {
 			return 0
 		}
 	}
-	return min(deletes, uint64(max(had-w.size, 0)))
+	lost := min(deletes, uint64(max(had-w.size, 0)))
+	if lost >= w.deleteLimit() && deletes < 3*w.usualDeletes(earlier) {
+		return 0
+	}
+	return lost
 }
 
 // usualDeletes returns the most deletes in a minute of these slots, apart from those of a mass delete.

@@ -10,8 +10,8 @@ import (
 // A follower that resumes from a store has rows at once, but they may be old. It is starting until it has caught up, or finds
 // that it can't. It does not become starting again, since an outage would then take every node out of service at once.
 //
-// A follower that the server refuses keeps starting. That is no outage, and a rollout with wrong credentials must not
-// go on to replace the nodes that work.
+// A follower that the server refuses stops starting too, since programs wait for that. But it stays unready. A refusal
+// is no outage, and a rollout with wrong credentials must not go on to replace the nodes that work.
 
 const (
 	startPoll = 250 * time.Millisecond
@@ -30,22 +30,27 @@ type progress struct {
 	repair            repair.Progress
 }
 
-// watchStart ends Status.Starting.
+// watchStart ends Status.Starting and Status.Refused.
 func (f *Follower) watchStart() {
 	defer f.starting.Store(false)
+	defer f.keptOut.Store(false)
 	var last progress
 	var idle time.Duration
 	for !endsWithin(f.ctx.Done(), startPoll) {
 		s := f.Status()
-		if !s.Starting || s.Err != nil {
+		if !s.Starting && !s.Refused || s.Err != nil {
 			return
 		}
 		now := f.progressSince(last, &s)
 		idle += startPoll
-		if now != last || f.queued.Load() || isRefusal(s.WatchErr) {
+		if now != last || f.queued.Load() {
 			last, idle = now, 0
 		}
-		if idle >= f.patience(&s) {
+		if idle >= f.patience(&s) && isRefusal(s.WatchErr) {
+			f.keptOut.Store(true)
+			f.starting.Store(false)
+			idle = 0
+		} else if idle >= f.patience(&s) {
 			f.cfg.Logger.Warn("fold: not catching up with the bucket; serving the stored rows, which may be stale", "cursor", s.Cursor.String(), "waited", idle)
 			return
 		}

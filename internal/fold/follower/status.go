@@ -23,8 +23,10 @@ type Status struct {
 	Hydrated bool
 	// Resumed reports whether the store had a cursor at the start, and its first load was complete.
 	Resumed bool
-	// Starting means that it has resumed, is not hydrated yet, and has been making progress or is refused.
+	// Starting means that it has resumed, is not hydrated yet, and has been making progress.
 	Starting bool
+	// Refused means that Starting has ended at a refusal by the server, and that it has not caught up since.
+	Refused bool
 	// CatchingUp means that the open watch has not yet settled at the head that the log had when it opened.
 	CatchingUp bool
 	// FailoverAt is when the follower, which had caught up, lost its watch with a replica of the bucket. It is zero once the
@@ -105,6 +107,7 @@ func (f *Follower) Status() Status {
 	defer f.published.mu.Unlock()
 	s := f.published.status
 	s.Starting = f.starting.Load() && !s.Hydrated && s.Phase != machine.PhaseStopped
+	s.Refused = f.keptOut.Load() && !s.Hydrated && s.Phase != machine.PhaseStopped
 	if s.Head <= s.Cursor.Revision() && f.pending.Load() == 0 { // pending updates can vanish without a step of the loop
 		s.BehindSince = time.Time{}
 	}

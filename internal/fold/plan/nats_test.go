@@ -78,7 +78,8 @@ func TestServersApplyPlansNearTheAccountsLimit(t *testing.T) {
 		if v != natstest.V2154 { // an older server stores a part of a batch that does not fit
 			return
 		}
-		_, err := planned(t, w, routes(0, 20, strings.Repeat("c", 60_000)), "+0 ~20 -0").Apply(t.Context(), fold.Force())
+		larger := routes(0, 20, strings.Repeat("c", 60_000))
+		_, err := planned(t, w, larger, "+0 ~20 -0").Apply(t.Context(), fold.Force())
 		if !errors.Is(err, fold.ErrNotWritten) || !strings.Contains(fold.Hint(err), "storage") {
 			t.Errorf("a plan that can't fit: %v", err)
 		}

@@ -62,7 +62,8 @@ func (s *site) newPod() pod {
 	return pod{s.newNode(env...), volume}
 }
 
-// block returns shell block i under a heading of docs/guides/kubernetes.md. The pod's /tmp becomes a folder of the test.
+// block returns shell block i under a heading of docs/guides/kubernetes.md.
+// The pod's /tmp becomes a folder of the test.
 func (p pod) block(heading string, i int) string {
 	p.Helper()
 	blocks := shellBlock.FindAllStringSubmatch(p.sectionOf("kubernetes.md", heading), -1)

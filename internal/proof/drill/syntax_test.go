@@ -10,7 +10,8 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 )
 
-// TestRunbookIsValidShell parses every shell block of the guides without running it, so it also covers those that no drill runs.
+// TestRunbookIsValidShell parses every shell block of the guides without running it,
+// so it also covers those that no drill runs.
 func TestRunbookIsValidShell(t *testing.T) {
 	testkit.Long(t)
 	var blocks [][]string

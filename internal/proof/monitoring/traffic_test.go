@@ -141,7 +141,7 @@ func (d *day) run(c traffic, i int, length time.Duration) int {
 		}
 		for n, db := range d.nodes {
 			if found := problems(db); found != nil {
-				d.t.Fatalf("after %v, node %d has the problems %q: %+v", elapsed, n, found, db.Status().Tables[0].MassChange)
+				d.t.Fatalf("after %v, node %d has the problems %q", elapsed, n, found)
 			}
 		}
 		d.scrape()
@@ -165,6 +165,7 @@ func (d *day) playOrdinaryDay(c traffic) {
 }
 
 func TestOrdinaryTrafficIsNoProblem(t *testing.T) {
+	testkit.Long(t)
 	for name, c := range ordinaryTraffic {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { newDay(t, c.rows).playOrdinaryDay(c) })
@@ -202,6 +203,14 @@ var busy = traffic{400, 10 * time.Minute, func(d *day, i int) {
 // pasts are what the table has been through before an accident.
 var pasts = map[string]func(d *day){
 	"a new bucket": func(*day) { time.Sleep(time.Second) },
+	"a few seconds of traffic in a new bucket": func(d *day) {
+		for job := 1000; job < 1400; job++ {
+			d.put(job, job+1, "job")
+			d.remove(job, job+1)
+			d.put(999, 1000, job)
+			time.Sleep(10 * time.Millisecond)
+		}
+	},
 	"a quiet hour": func(*day) { time.Sleep(time.Hour) },
 	"a restart after a day and some jobs": func(d *day) {
 		time.Sleep(24 * time.Hour)
@@ -239,6 +248,7 @@ func (d *day) wantAlert(want []string) {
 }
 
 func TestAnAccidentIsAProblemFor15Minutes(t *testing.T) {
+	testkit.Long(t)
 	for name, c := range accidents {
 		for past, before := range pasts {
 			t.Run(name+" after "+past, func(t *testing.T) {
@@ -256,7 +266,7 @@ func TestAnAccidentIsAProblemFor15Minutes(t *testing.T) {
 func TestAWipeOfShortLivedRowsIsAProblem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newDay(t, 0)
-		next := d.run(lasting(20, 20*time.Second, 30), 0, time.Hour)
+		next := d.run(lasting(20, 20*time.Second, 30), 0, 150*time.Minute)
 		d.remove(20*(next-30), 20*next)
 		d.wantAlert([]string{"mass_delete"})
 	})
@@ -269,9 +279,47 @@ func TestAQueueThatFillsAndDrainsIsNoProblem(t *testing.T) {
 		for night := range 3 {
 			d.run(traffic{period: 24 * time.Hour}, 0, 3*time.Hour)
 			d.put(10_000+200*night, 10_200+200*night, "job")
-			time.Sleep(30 * time.Second)
+			time.Sleep(30*time.Second + time.Duration(night)*20*time.Minute)
 			d.remove(10_000+200*night, 10_200+200*night)
 		}
 		d.run(traffic{period: 24 * time.Hour}, 0, time.Hour)
+	})
+}
+
+func TestAWrongPruneThatRunsAgainIsAProblemAgain(t *testing.T) {
+	for _, age := range []time.Duration{time.Second, 48 * time.Hour} {
+		synctest.Test(t, func(t *testing.T) {
+			d := newDay(t, 400)
+			time.Sleep(age)
+			for range 3 {
+				d.remove(0, 130)
+				d.wantAlert([]string{"mass_change"})
+				d.put(0, 130, "good")
+			}
+		})
+	}
+}
+
+func TestCountersThatRestAtNightAreNoProblem(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := newDay(t, 30)
+		for range 2 {
+			d.run(counters(30, time.Minute), 0, 30*time.Minute)
+			time.Sleep(20 * time.Hour)
+		}
+	})
+}
+
+// The node gets only the last of the values that were written while it was down.
+func TestCountersAreNoProblemForANodeThatWasDown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d, c, disk := newDay(t, 50), counters(50, 5*time.Minute), foldtest.Disk()
+		next := d.run(c, 0, time.Hour)
+		db := foldtest.Open(t, routesv1fold.Edge, d.shared, disk, fold.Logger(quiet))
+		next = d.run(c, next, 10*time.Minute)
+		testkit.Must(t, db.Close())
+		next = d.run(c, next, 3*time.Hour)
+		d.nodes = append(d.nodes, foldtest.Open(t, routesv1fold.Edge, d.shared, disk, fold.Logger(quiet)))
+		d.run(c, next, 10*time.Minute)
 	})
 }

@@ -15,8 +15,6 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 )
 
-type object = map[string]any
-
 // bubbleStart is the Unix time at which a virtual clock starts.
 const bubbleStart = 946684800
 
@@ -30,7 +28,8 @@ func wantAlerts(t *testing.T, scrapes []string, first int64, want ...string) {
 			series, value := m[1], m[2]
 			var unix float64
 			if _, err := fmt.Sscan(value, &unix); err == nil && strings.Contains(series, "_timestamp_") && unix > 0 {
-				value = fmt.Sprint(int64(unix) - bubbleStart - first + 60) // promtool's clock starts a minute earlier, at 0
+				// promtool's clock starts at 0, a minute before the first scrape.
+				value = fmt.Sprint(int64(unix) - bubbleStart - first + 60)
 			}
 			gap := slices.Repeat([]string{"_"}, minute+1-len(values[series]))
 			values[series] = append(append(values[series], gap...), value)

@@ -73,6 +73,7 @@ func TestARestartThatNATSRefusesIsNotReady(t *testing.T) {
 	outage.down.Store(true)
 	getsReady(restart("app", "right", &outage)) // it started last, so the others have waited for longer
 	for reason, db := range refused {
+		testkit.Eventually(t, "a wait for the start ends", func() bool { return !db.Status().Starting })
 		code, body := nodetest.Get(db.Node, "/readyz")
 		if code != http.StatusServiceUnavailable || !strings.Contains(body, reason) {
 			t.Errorf("/readyz answers %d %q, want 503 with %q", code, body, reason)

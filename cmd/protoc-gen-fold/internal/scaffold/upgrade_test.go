@@ -181,7 +181,9 @@ func TestThePrintedStepsWork(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var log strings.Builder
-			files := tree{".git/HEAD": "", "api(1)/go.mod": "module own.test/a" + requiresLib, "api(1)/own.go": usesKept}
+			files := tree{
+				".git/HEAD": "", "api(1)/go.mod": "module own.test/a" + requiresLib, "api(1)/own.go": usesKept,
+			}
 			root := project{testkit.Context(t), folderWith(t, files), &log}
 			t.Chdir(root.dir)
 			shell := func(commands string) {

@@ -1,5 +1,5 @@
-// Package judge decides whether a life has kept the guarantees of docs/guarantees.md. It reads buckets with plain nats.go, and
-// shares no code with the product.
+// Package judge decides whether a life has kept the guarantees of docs/guarantees.md.
+// It reads buckets with plain nats.go, and shares no code with the product.
 package judge
 
 import (

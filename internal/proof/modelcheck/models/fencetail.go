@@ -105,10 +105,11 @@ func fenceTailMutations() []modelcheck.Mutation {
 	mutation := func(name string, forge ftForge) modelcheck.Mutation {
 		return modelcheck.MutationOf("fence/"+name, ftModel(forge), modelcheck.Options{}, ftLockedOut, 6)
 	}
+	oneMore := func(t protocol.FenceTail, fence, last uint64) bool {
+		return protocol.FenceCovers(t, fence, max(t.Tail, last-1))
+	}
 	return []modelcheck.Mutation{
-		mutation("a prediction has room for a record", ftForge{covers: func(t protocol.FenceTail, fence, last uint64) bool {
-			return protocol.FenceCovers(t, fence, max(t.Tail, last-1))
-		}}),
+		mutation("a prediction has room for a record", ftForge{covers: oneMore}),
 		mutation("a prediction starts from a write that is only sent", ftForge{trustsUnsent: true}),
 	}
 }

@@ -17,7 +17,8 @@ import (
 // a tenth of it within a minute or a quarter within an hour, or that a tenth was deleted within an hour. It leaves out
 // writes of a status, and rows that come and go or keep changing. Counts above 2,048 are estimates.
 type MassChange struct {
-	// Last is the server's time of the latest change, and Within is "1m" or "1h".
+	// Last is the server's time of the latest change. If a burst in a new bucket has taken minutes to confirm, it is
+	// the time of that. Within is "1m" or "1h".
 	Last        time.Time `json:"last"`
 	Within      string    `json:"within"`
 	Overwritten uint64    `json:"overwritten"`
@@ -107,16 +108,9 @@ func (t *table) noteChurn(l *eventLink, old *rowcodec.Row, unmarked bool) {
 		update.SeenUntil = max(skip.After.UnixNano, old.UnixNano) // the first is 0 if it is unknown
 	}
 	t.churn.hasNotes = true
-	t.churn.Note(update, func() churn.Difference {
-		switch {
-		case u.Rejected:
-			return churn.Other
-		case bytes.Equal(old.Value, u.Value) && old.ContentType == u.ContentType:
-			return churn.None
-		case t.SameButStatus(&kv.Update{Value: old.Value, ContentType: old.ContentType}, u):
-			return churn.OnlyStatus
-		}
-		return churn.Other
+	t.churn.Note(update, func() bool {
+		same := bytes.Equal(old.Value, u.Value) && old.ContentType == u.ContentType
+		return u.Rejected || !same && !t.SameButStatus(&kv.Update{Value: old.Value, ContentType: old.ContentType}, u)
 	})
 }
 

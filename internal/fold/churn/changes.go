@@ -21,6 +21,7 @@ func (c *Change) changed() uint64 { return c.Overwritten + c.Removed }
 // is steady, the product is the window. For a job that rewrites or sweeps a table, it is the job's period.
 const (
 	unusualInAMinute = 90 * time.Minute
+	unusualForASweep = 6 * time.Hour  // a busy hour brings several times the rows of an average one
 	unusualInAnHour  = 16 * time.Hour // longer than a working day or a night
 )
 
@@ -33,8 +34,12 @@ func (w *Watch) judge(now time.Time) {
 	if l.unjudged > 0 {
 		l.unjudged = 0
 		lastMinute := w.changedAfter(l.at - int64(time.Minute))
-		w.findFirstBurst(now, lastMinute)
-		minute := w.unusual(lastMinute, unusualInAMinute)
+		bar := unusualForASweep
+		if !w.isSweep(lastMinute) {
+			bar = unusualInAMinute
+			w.findFirstBurst(now, lastMinute)
+		}
+		minute := w.unusual(lastMinute, bar)
 		// Rows that were reported don't count again. Otherwise each ordinary edit would renew the alert for an hour.
 		from := max(l.at-int64(time.Hour), w.report.Change.Last.UnixNano())
 		hour := w.unusual(w.changedAfter(from), unusualInAnHour)
@@ -47,6 +52,19 @@ func (w *Watch) judge(now time.Time) {
 		w.lost(minute.Removed)
 	}
 	w.confirmFirstBurst(now)
+}
+
+// isSweep reports whether these changes look like the work of a job that removes expired rows. Such a job leaves the
+// newer rows, and takes those that have come in one after the other during one of its periods.
+func (w *Watch) isSweep(rows []row) bool {
+	removed := oldestFirst(rows, func(r row) bool { return r.removed && r.age >= longestPeriod })
+	n := len(removed)
+	if n == 0 || int64(n)<<w.halved > 4*w.size {
+		return false
+	}
+	overwritten := oldestFirst(rows, func(r row) bool { return !r.removed && r.age >= longestPeriod })
+	spread := removed[n/10].age - removed[n-1-n/10].age // without the few that others have removed
+	return len(overwritten) < n && spread >= 5*time.Minute && spread <= longestPeriod
 }
 
 func (w *Watch) found(c Change, within string) {

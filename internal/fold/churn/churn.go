@@ -22,9 +22,11 @@ const (
 	minRows = 20
 	// young is the age below which a row may be part of a table's ordinary turnover, whatever else is known.
 	young = 15 * time.Minute
-	// A status overwrites the time of a value. If that was before the start, each minute for which the value is then
-	// seen to stand counts presumedFactor times, up to presumedAge.
-	presumedFactor, presumedAge = 24, 6 * time.Hour
+	// longestPeriod is that of an hourly job that runs late. What a slower job does is not taken for a routine.
+	longestPeriod = 70 * time.Minute
+	// A write that keeps a value, such as that of a status, overwrites its time. If that may have happened before the
+	// start, a value that then outlasts longestPeriod has presumedAge.
+	presumedAge = 6 * time.Hour
 	// busyAfter is the number of changes from which the overwrites of a row are its routine, also after a night's rest.
 	busyAfter = 10
 	// A Watch remembers a removed row and the table's size for shortMemory. Other rows outlast a long weekend.
@@ -117,18 +119,9 @@ type Update struct {
 	Rows int64
 }
 
-// Difference is how a put differs from the value that it replaces.
-type Difference uint8
-
-const (
-	Other Difference = iota
-	OnlyStatus
-	None
-)
-
-// Note notes an update, whose commit must be passed to Committed. It calls compare only for a put of a key that it
-// follows.
-func (w *Watch) Note(u Update, compare func() Difference) {
+// Note notes an update, whose commit must be passed to Committed. It calls differs only for a put of a key that it
+// follows. That reports whether the put changes more than a status.
+func (w *Watch) Note(u Update, differs func() bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.committing, w.size = true, u.Rows
@@ -153,15 +146,11 @@ func (w *Watch) Note(u Update, compare func() Difference) {
 		}
 		r.since, r.presumed, r.gone = u.Written, false, false
 	}
-	difference := Other
-	if !u.Removed {
-		difference = compare()
-	}
 	switch {
-	case difference == Other:
+	case u.Removed || differs():
 		w.advance(u)
 		r.change(u)
-	case difference == OnlyStatus && !known:
+	case !known:
 		r.presumed = u.Written <= w.started.UnixNano()
 	}
 	r.touched, r.revision = u.At, u.Revision
@@ -183,6 +172,9 @@ func (w *Watch) advance(u Update) {
 }
 
 func (r *row) change(u Update) {
+	if r.changes < busyAfter && time.Duration(u.At-r.changedAt) > unusualInAnHour { // daily edits don't add up
+		r.changes = min(r.changes, 1)
+	}
 	age := r.ageAt(u)
 	if r.changes == 0 || age >= r.age || time.Duration(u.At-r.at) > time.Hour {
 		r.at, r.age, r.removed, r.unmarked = u.At, age, u.Removed, u.Unmarked
@@ -203,8 +195,8 @@ func (r *row) ageAt(u Update) time.Duration {
 		until = min(until, u.SeenUntil)
 	}
 	age := time.Duration(max(until-from, 0))
-	if r.presumed && age < presumedAge {
-		return min(presumedFactor*age, presumedAge)
+	if r.presumed && age > longestPeriod {
+		return max(age, presumedAge)
 	}
 	return age
 }

@@ -83,7 +83,9 @@ func (w *Watch) shrunk(now time.Time) uint64 {
 	for _, s := range recent {
 		had = max(had, s.most)
 	}
-	if w.cfg.Noted && !isNew(w.latest.revision, uint64(had)) { // only rows that the table has had all along count
+	// A large table has a routine long before its bucket has had several writes for each row.
+	hasRoutine := !isNew(w.latest.revision, uint64(had)) || deletesIn(earlier) > 0 && w.size > had*3/4
+	if w.cfg.Noted && hasRoutine { // only rows that the table has had all along count
 		had = recent[0].before
 		for _, s := range earlier {
 			had = min(had, s.fewest)

@@ -15,6 +15,7 @@ type firstBurst struct {
 	rows   int
 	began  int64 // the server's time
 	age    time.Duration
+	wait   time.Duration
 	due    time.Time
 }
 
@@ -58,7 +59,8 @@ func (w *Watch) findFirstBurst(now time.Time, rows []row) {
 		}
 		b.due = now
 		if b.age < young {
-			b.due = w.latest.noted.Add(max(b.age*3/2, 2*time.Second))
+			b.wait = max(b.age*3/2, 2*time.Second)
+			b.due = w.latest.noted.Add(b.wait)
 		}
 		w.burst = b
 	}
@@ -84,6 +86,9 @@ func (w *Watch) confirmFirstBurst(now time.Time) {
 		r := w.rows[hash]
 		r.born, r.age = r.born-int64(presumedAge), r.age+presumedAge
 		w.rows[hash] = r
+	}
+	if b.wait > time.Minute { // the alert counts its time from Last
+		b.change.Last = b.change.Last.Add(b.wait)
 	}
 	w.found(b.change, "1m")
 }

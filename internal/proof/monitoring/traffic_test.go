@@ -222,7 +222,7 @@ var pasts = map[string]func(d *day){
 		next := d.run(busy, 0, time.Hour)
 		time.Sleep(time.Second)
 		d.startNode()
-		d.run(busy, next, 30*time.Minute)
+		d.run(busy, next, 80*time.Minute)
 	},
 }
 
@@ -321,5 +321,99 @@ func TestCountersAreNoProblemForANodeThatWasDown(t *testing.T) {
 		next = d.run(c, next, 3*time.Hour)
 		d.nodes = append(d.nodes, foldtest.Open(t, routesv1fold.Edge, d.shared, disk, fold.Logger(quiet)))
 		d.run(c, next, 10*time.Minute)
+	})
+}
+
+// The new node first sees each row through a status, which hides how young its value is.
+func TestShortLivedRowsWithAStatusAreNoProblemAfterARestart(t *testing.T) {
+	waves := traffic{0, 5 * time.Minute, func(d *day, i int) {
+		first := 100 * (i / 3)
+		switch i % 3 {
+		case 0:
+			d.put(first, first+100, "job")
+		case 1:
+			d.writeStatus(first, first+100)
+		case 2:
+			d.remove(first, first+100)
+		}
+	}}
+	synctest.Test(t, func(t *testing.T) {
+		d := newDay(t, 0)
+		d.run(ordinaryTraffic["jobs beside rows that stay"], 0, 30*time.Minute)
+		time.Sleep(2 * time.Hour) // the bucket is no longer new
+		next := d.run(waves, 0, waves.period+time.Second)
+		d.startNode()
+		d.run(waves, next, 30*time.Minute)
+	})
+}
+
+func TestAnHourlySweepAfterBusyHoursIsNoProblem(t *testing.T) {
+	testkit.Long(t)
+	for _, keptHours := range []int{2, 6, 24} {
+		synctest.Test(t, func(t *testing.T) {
+			ends, swept := []int{0}, 0
+			jobs := traffic{0, 15 * time.Minute, func(d *day, i int) {
+				n := 4
+				if hour := i / 4 % 24; hour >= 9 && hour < 15 {
+					n = 24
+				}
+				d.put(ends[i], ends[i]+n, "job")
+				ends = append(ends, ends[i]+n)
+				if expired := i - 4*keptHours; i%4 == 0 && expired > 0 {
+					d.remove(swept, ends[expired])
+					swept = ends[expired]
+				}
+			}}
+			newDay(t, 0).run(jobs, 0, time.Duration(keptHours+18)*time.Hour)
+		})
+	}
+}
+
+func TestALargeSweepInABucketsFirstDayIsNoProblem(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := newDay(t, 0)
+		limit := func(c *fold.Config) { c.MassDeleteAt = 50 }
+		d.nodes = append(d.nodes, foldtest.Open(t, routesv1fold.Edge, d.shared, limit, fold.Logger(quiet)))
+		arrivals := lasting(15, 15*time.Minute, 100)
+		next := d.run(arrivals, 0, 6*time.Hour)
+		d.remove(0, 10)
+		next = d.run(arrivals, next, time.Hour)
+		d.remove(10, 70)
+		d.run(arrivals, next, time.Minute)
+	})
+}
+
+func TestAPruneOfOldRowsThatCameWithinAnHourIsAProblem(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := newDay(t, 0)
+		d.run(ordinaryTraffic["jobs beside rows that stay"], 0, time.Hour) // the bucket is not new
+		d.run(lasting(10, 5*time.Minute, 40), 0, 200*time.Minute)
+		time.Sleep(24 * time.Hour)
+		d.startNode()
+		d.remove(0, 130)
+		d.wantAlert([]string{"mass_change"})
+	})
+}
+
+func TestABadDeployOfRowsThatAreEditedDailyIsAProblem(t *testing.T) {
+	testkit.Long(t)
+	synctest.Test(t, func(t *testing.T) {
+		d := newDay(t, 48)
+		for hour := range 11 * 24 {
+			time.Sleep(time.Hour)
+			d.put(hour%24*2, hour%24*2+2, hour)
+		}
+		d.put(0, 48, "bad")
+		d.wantAlert([]string{"mass_change"})
+	})
+}
+
+func TestABurstThatIsConfirmedLateIsAProblemFor15Minutes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := newDay(t, 400)
+		time.Sleep(12 * time.Minute)
+		d.put(0, 200, "bad")
+		time.Sleep(18 * time.Minute)
+		d.wantAlert([]string{"mass_change"})
 	})
 }

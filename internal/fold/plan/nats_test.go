@@ -87,6 +87,24 @@ func TestServersApplyPlansNearTheAccountsLimit(t *testing.T) {
 	})
 }
 
+// In a bucket with a history, a delete adds a marker and frees nothing.
+func TestServersWriteNothingOfAPruneThatTheAccountCannotHold(t *testing.T) {
+	const account = "accounts {A {jetstream {max_file: 200KB}, users: [{user: a, password: a}]}}\nno_auth_user: a"
+	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
+		if v != natstest.V2154 { // an older server stores a part of a batch that does not fit
+			return
+		}
+		_, w := open(t, natstest.NewProcess(t, v, account).URL(), natskv.BucketConfig{History: 5})
+		rows := routes(0, 100, strings.Repeat("a", 1700))
+		force(t, planned(t, w, rows, "+100 ~0 -0"), nil)
+		_, err := planned(t, w, routes(0, 3, strings.Repeat("b", 1700)), "+0 ~3 -97").Apply(t.Context(), fold.Force())
+		if !errors.Is(err, fold.ErrNotWritten) {
+			t.Errorf("got %v, want ErrNotWritten", err)
+		}
+		planned(t, w, rows, nothing)
+	})
+}
+
 func TestRoleWriter(t *testing.T) {
 	rights := testkit.Value(natsperm.User{Buckets: []string{"edge"}, Roles: []natsperm.Role{natsperm.Writer}, InboxPrefix: "_INBOX"}.Permissions())
 	s := natstest.New(t, natstest.Options{Tune: func(o *server.Options) {

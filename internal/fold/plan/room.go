@@ -48,19 +48,17 @@ func byGrowth(a, b *Change) int {
 
 // fitsSingly estimates whether a bucket would store the puts among changes, one at a time and in the order of byGrowth.
 // The server always takes a message that replaces a larger one. For any other it needs room beside the message that is replaced.
-// The account, which has inAccount bytes left, needs that room for every message.
+// The account, which has inAccount bytes left, needs that room for every message, also for the marker of a delete.
 func fitsSingly(room bulk.Room, inAccount int64, changes []*Change) bool {
 	for _, c := range slices.SortedStableFunc(slices.Values(changes), byGrowth) {
-		if c.Kind == Delete { // they come too late to make room
-			break
-		}
 		size, freed := storedSize(c.Key, &c.New), int64(0)
 		if c.Old.Revision != 0 && room.Replaces(c.Key) {
 			freed = storedSize(c.Key, &c.Old.Value)
 		} else {
 			room.Messages--
 		}
-		if room.Messages < 0 || size > freed && size > room.Bytes || size > inAccount {
+		bucketFull := room.Messages < 0 || size > freed && size > room.Bytes
+		if bucketFull && c.Kind != Delete || size > inAccount {
 			return false
 		}
 		room.Bytes -= size - freed

@@ -46,7 +46,7 @@ func (f *Follower) watchStart() {
 		if now != last || f.queued.Load() {
 			last, idle = now, 0
 		}
-		if idle >= f.patience(&s) && isRefusal(s.WatchErr) {
+		if idle >= f.patience(&s) && isKeptOut(&s, last) {
 			f.keptOut.Store(true)
 			f.starting.Store(false)
 			idle = 0
@@ -55,6 +55,13 @@ func (f *Follower) watchStart() {
 			return
 		}
 	}
+}
+
+// isKeptOut reports whether the server refuses the follower, or has done so and has not let it in since. An outage does
+// not end a refusal, or a rollout that has halted would go on.
+func isKeptOut(s *Status, p progress) bool {
+	letIn := p.opened || s.Phase == machine.PhaseRepairing || faultOf(s.WatchErr) != ""
+	return isRefusal(s.WatchErr) || s.Refused && !letIn
 }
 
 // progressSince returns last, advanced by what the status shows.

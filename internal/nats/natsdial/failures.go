@@ -1,6 +1,7 @@
 package natsdial
 
 import (
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -43,13 +44,28 @@ func WhyDown(nc *nats.Conn) string {
 	return text
 }
 
-// LoginRefused reports whether a server has refused the last login of nc, which is down.
+// LoginRefused reports whether nc is down because its credentials or its TLS settings don't fit a server that is up.
+// A server's expired certificate does not count. That is an outage, which no setting of the client can mend.
 func LoginRefused(nc *nats.Conn) bool {
 	err := Failure(nc)
 	if err == nil {
 		err = nc.LastError()
 	}
-	return errors.Is(err, nats.ErrAuthorization)
+	return errors.Is(err, nats.ErrAuthorization) || isLoginTooLong(err) || isTLSMismatch(err)
+}
+
+// isLoginTooLong goes by the text, since nats.go has no type for that error.
+func isLoginTooLong(err error) bool {
+	return err != nil && strings.Contains(strings.ToLower(err.Error()), "maximum control line exceeded")
+}
+
+func isTLSMismatch(err error) bool {
+	if err == nil {
+		return false
+	}
+	_, alert, _ := strings.Cut(err.Error(), "remote error: tls: ") // crypto/tls does not export the alert's type
+	return strings.Contains(alert, "certificate") || errors.Is(err, nats.ErrSecureConnWanted) ||
+		errors.As(err, new(x509.UnknownAuthorityError)) || errors.As(err, new(x509.HostnameError))
 }
 
 // dialError marks the error of an attempt that got no socket, and so had no handshake.
@@ -143,7 +159,7 @@ func ExplainLogin(err error) error {
 	if failed, ok := errors.AsType[*fs.PathError](err); ok && IsContent(failed.Path) {
 		return ErrContentAsPath
 	}
-	if err == nil || !strings.Contains(strings.ToLower(err.Error()), "maximum control line exceeded") { // nats.go has no type for it
+	if !isLoginTooLong(err) {
 		return err
 	}
 	return fmt.Errorf("%w: the login is longer than the server's max_control_line (4096 bytes by default), "+

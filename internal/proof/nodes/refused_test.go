@@ -33,7 +33,11 @@ func TestARestartThatNATSRefusesIsNotReady(t *testing.T) {
 	testkit.Long(t)
 	t.Parallel()
 	noJetStream := &server.Permissions{Publish: &server.SubjectPermission{Deny: []string{"$JS.>"}}}
+	var admitted atomic.Bool
 	s := natstest.New(t, natstest.Options{Tune: func(o *server.Options) {
+		if admitted.Load() {
+			return
+		}
 		o.Users = []*server.User{
 			{Username: "app", Password: "right"},
 			{Username: "guest", Password: "right", Permissions: noJetStream},
@@ -59,7 +63,7 @@ func TestARestartThatNATSRefusesIsNotReady(t *testing.T) {
 	}
 	getsReady := func(db *nodetest.DB) {
 		t.Helper()
-		testkit.Eventually(t, "a node is ready in an outage", func() bool {
+		testkit.Eventually(t, "a node is ready", func() bool {
 			code, _ := nodetest.Get(db.Node, "/readyz")
 			return code == http.StatusOK
 		})
@@ -82,6 +86,18 @@ func TestARestartThatNATSRefusesIsNotReady(t *testing.T) {
 
 	link.down.Store(true)
 	testkit.Must(t, s.DropClients())
+	for range 2 { // each takes as long as a node waits for NATS
+		getsReady(restart("app", "right", &outage))
+	}
+	for reason, db := range refused {
+		if code, _ := nodetest.Get(db.Node, "/readyz"); code != http.StatusServiceUnavailable {
+			t.Errorf("in an outage after %q, /readyz answers %d, want 503", reason, code)
+		}
+	}
+
+	admitted.Store(true)
+	testkit.Must(t, s.Restart())
+	link.down.Store(false)
 	for _, db := range refused {
 		getsReady(db)
 	}

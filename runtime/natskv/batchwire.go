@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nuid"
 
+	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
@@ -274,7 +275,7 @@ func (o *batchAttempt) answer(ctx context.Context, until int) (seq uint64, err e
 		case <-ctx.Done(): // also when the connection breaks or is closed
 			return 0, context.Cause(ctx)
 		}
-		if first(msg.Header, "Status") == "503" {
+		if code, _ := jsapi.Status(msg); code == jsapi.StatusNoResponders {
 			return 0, o.dropped(until)
 		}
 		number, err := strconv.Atoi(strings.TrimPrefix(msg.Subject, o.inbox))

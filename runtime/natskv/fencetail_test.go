@@ -252,7 +252,7 @@ func TestNoPredictedRevisionPassesANewFence(t *testing.T) {
 }
 
 // The new bucket ends one revision after the writer's last write to the old one.
-func TestNoPredictedRevisionPassesTheFenceOfARecreatedBucket(t *testing.T) {
+func TestAWriterThatHasPausedDoesNotPassTheFenceOfARecreatedBucket(t *testing.T) {
 	natstest.Virtual(t, func(t *testing.T) {
 		l := newSlowLeader(t)
 		testkit.Check(l.near.js.DeleteKeyValue(t.Context(), "b"))

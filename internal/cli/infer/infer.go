@@ -149,7 +149,7 @@ func Infer(ctx context.Context, s *Sample, o Options) (*Result, error) {
 	}
 	if o.Expires {
 		r.Notes = append(r.Notes, "the bucket has a TTL, or allows one for each key, as all of nats-py's do; a node that was away too long needs an artifact, "+
-			"and a fold drops expired rows only if the bucket writes age-out markers (docs/guides/repair.md)")
+			"unless its tables drop expired rows with on_age_out: ON_AGE_OUT_DROP (docs/guides/repair.md)")
 	}
 	r.Proto = printFile(tables, o)
 	if err := r.check(ctx, rows); err != nil {

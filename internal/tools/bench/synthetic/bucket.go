@@ -20,7 +20,11 @@ type Bucket struct {
 	name string
 	js   jetstream.JetStream
 	last jetstream.PubAckFuture
+	sent int // bytes since the last Flush
 }
+
+// maxUnflushed is half of the bytes that a server queues for a stream. It refuses messages beyond those.
+const maxUnflushed = 64 << 20
 
 // OpenBucket connects to a bucket. It creates a missing one with the settings of fold.CreateBucket.
 func OpenBucket(url, name string) *Bucket {
@@ -33,6 +37,10 @@ func OpenBucket(url, name string) *Bucket {
 // Put sends a row.
 func (b *Bucket) Put(key fmt.Stringer, row proto.Message) {
 	subject, value := "$KV."+b.name+"."+key.String(), rig.Must(proto.Marshal(row))
+	if b.sent > maxUnflushed {
+		b.Flush()
+	}
+	b.sent += len(value)
 	b.last = rig.Must(b.js.PublishAsync(subject, value, jetstream.WithStallWait(time.Minute)))
 }
 
@@ -42,7 +50,10 @@ func (b *Bucket) PutRoute(route *routesv1.Route) {
 }
 
 // Flush waits until the server has stored all rows, and returns the last one's revision. It must follow a Put.
-func (b *Bucket) Flush() uint64 { return (<-b.last.Ok()).Sequence }
+func (b *Bucket) Flush() uint64 {
+	b.sent = 0
+	return (<-b.last.Ok()).Sequence
+}
 
 // Close closes the connection.
 func (b *Bucket) Close() { b.js.Conn().Close() }

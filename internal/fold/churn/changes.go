@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Change is a mass change. Above maxSample rows, its counts are estimates.
+// Change counts the rows that a mass change has hit. Above maxSample rows, its counts are estimates.
 type Change struct {
 	Last                 time.Time
 	Within               string

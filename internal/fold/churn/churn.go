@@ -37,7 +37,7 @@ const (
 
 // Config describes a table.
 type Config struct {
-	// DeletesAt is the number of rows whose loss within a minute is a mass delete.
+	// DeletesAt sets the limit: losing this many rows within a minute counts as a mass delete.
 	DeletesAt uint64
 	// Owned is true if sessions own the rows. One node that stops may take half of those with it.
 	Owned bool
@@ -105,17 +105,17 @@ func New(cfg Config) *Watch {
 	return &Watch{cfg: cfg, started: time.Now(), seed: maphash.MakeSeed(), size: -1}
 }
 
-// Update is a put or a delete of a row that exists.
+// Update describes a put or a delete of an existing row.
 type Update struct {
 	Key      string
 	Revision uint64
-	// At is its time on the server, or 0 for now. Written is that of the value that it replaces.
+	// At and Written say when the server stored the update and the old value. An At of 0 means the current time.
 	At, Written int64
 	// SeenUntil is the time after which the fold may have missed writes of the key, or 0 if it has missed none.
 	SeenUntil int64
 	// Unmarked is true if an audit or a repair has found the row missing.
 	Removed, Unmarked bool
-	// Rows is Commit.Before of its commit.
+	// Rows counts the table's rows before the update's commit, or is -1 if they are not counted.
 	Rows int64
 }
 
@@ -230,7 +230,7 @@ func (w *Watch) forget(now time.Time) {
 	}
 }
 
-// Report is what a Watch has found since its start.
+// Report holds the findings of a Watch since its start.
 type Report struct {
 	// Minute and Hour are the shares of the rows that changed in that time, as a routine or not.
 	Minute, Hour float64

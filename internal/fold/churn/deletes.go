@@ -2,7 +2,7 @@ package churn
 
 import "time"
 
-// Delete is a run of deletes in which the table has lost many rows. Since and Last are when they were applied.
+// Delete describes a mass delete. Since and Last say when its first and its latest delete were applied.
 type Delete struct {
 	Since, Last   time.Time
 	Removed       uint64
@@ -10,7 +10,7 @@ type Delete struct {
 	FirstWritten  time.Time
 }
 
-// Commit is what one commit has done to the table.
+// Commit describes how one commit has changed the table.
 type Commit struct {
 	// Before and After are its rows, or -1 if they are not counted.
 	Before, After int64

@@ -9,6 +9,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -139,7 +140,7 @@ func (c *sendContext) Done() <-chan struct{} {
 // another record. So any revision but the acknowledged one needs a recent acknowledgement on the same connection.
 func (t *tail) covers(p *place) bool {
 	recent := time.Since(t.knownAt) < predictionLife && t.knownOn == p.reconnects
-	return (recent || t.next == t.known.Tail) && protocol.FenceCovers(t.known, p.fence, t.next)
+	return (recent || t.next == t.known.Tail) && bucket.FenceCovers(t.known, p.fence, t.next)
 }
 
 // acknowledged records that the message of p is stored at seq.

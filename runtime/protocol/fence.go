@@ -108,13 +108,7 @@ type FenceTail struct{ Fence, Tail uint64 }
 
 // FenceFollows reports whether expecting t.Tail as the log's last revision also checks the fence record: if nothing was
 // written since, neither was a fence. Tail must come from an acknowledgement, since a revision that was read or
-// predicted may belong to another message. [FenceCovers] says how far a prediction may go.
+// predicted may belong to another message.
 func FenceFollows(t FenceTail, fence uint64) bool {
 	return fence != 0 && t.Fence == fence && t.Tail > fence
-}
-
-// FenceCovers is like [FenceFollows] for a write that expects last as the log's last revision, which may be predicted.
-// It does not matter whose messages lie between t.Tail and last, as long as a whole record does not fit there.
-func FenceCovers(t FenceTail, fence, last uint64) bool {
-	return FenceFollows(t, fence) && t.Tail <= last && last-t.Tail < FenceKeys
 }

@@ -1,12 +1,13 @@
 package models
 
 import (
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/proof/modelcheck"
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
 // The fence-tail model has a writer that expects a predicted last revision, and does not check the fence record. The
-// prediction is any that protocol.FenceCovers admits, so the model does not depend on how natskv makes it. Other
+// prediction is any that bucket.FenceCovers admits, so the model does not depend on how natskv makes it. Other
 // clients write meanwhile, and one of them installs a record. Writes and their replies are delayed and reordered
 // without limit.
 
@@ -73,7 +74,7 @@ func ftModel(forge ftForge) modelcheck.Model[ftState, ftAction] {
 }
 
 func (f ftForge) next(s ftState, a ftAction) (ftState, bool) {
-	covers := protocol.FenceCovers
+	covers := bucket.FenceCovers
 	if f.covers != nil {
 		covers = f.covers
 	}
@@ -106,7 +107,7 @@ func fenceTailMutations() []modelcheck.Mutation {
 		return modelcheck.MutationOf("fence/"+name, ftModel(forge), modelcheck.Options{}, ftLockedOut, 6)
 	}
 	oneMore := func(t protocol.FenceTail, fence, last uint64) bool {
-		return protocol.FenceCovers(t, fence, max(t.Tail, last-1))
+		return bucket.FenceCovers(t, fence, max(t.Tail, last-1))
 	}
 	return []modelcheck.Mutation{
 		mutation("a prediction has room for a record", ftForge{covers: oneMore}),

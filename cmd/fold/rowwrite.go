@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/cli/tables"
 	"github.com/typedfold/fold/internal/fold/plan"
@@ -70,14 +71,14 @@ func (w *writeCommand) current(ctx context.Context, b *natskv.Bucket, key string
 	if err != nil {
 		return nil, err
 	}
-	entry, err := origin.Get(ctx, key)
+	entry, err := bucket.CurrentEntry(ctx, origin, key)
 	switch {
-	case errors.Is(err, kv.ErrKeyNotFound) && w.ifRevision != 0:
-		return nil, w.noRow(key)
-	case errors.Is(err, kv.ErrKeyNotFound):
-		return nil, nil
 	case err != nil:
 		return nil, err
+	case entry.Op != kv.OpPut && w.ifRevision != 0:
+		return nil, w.noRow(key)
+	case entry.Op != kv.OpPut:
+		return nil, nil
 	case w.ifRevision != 0 && entry.Version.Seq() != w.ifRevision:
 		return nil, failure(w.hintRowChanged(key), "%s has changed: its revision is %d, not %d", w.label(key), entry.Version.Seq(), w.ifRevision)
 	}

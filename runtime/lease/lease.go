@@ -9,6 +9,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -216,12 +217,13 @@ func (l *Lease) settle(ctx context.Context, seen kv.Version, send func() (kv.Ver
 		case !refused(sent) && !errors.Is(sent, kv.ErrOutcomeUnknown):
 			return kv.Version{}, false, fmt.Errorf("%w: %w", kv.ErrOutcomeUnknown, sent)
 		}
-		e, found, err := l.read(ctx)
+		e, err := bucket.CurrentEntry(ctx, l.bucket, l.key)
 		if err != nil {
+			err = bucket.Unclassified(err)
 			return kv.Version{}, false, fmt.Errorf("%w: %w, and the key can't be read: %w", kv.ErrOutcomeUnknown, sent, err)
 		}
 		if e.Version != seen {
-			return e.Version, mine(e, found), nil
+			return e.Version, mine(e, !e.Version.IsUnknown()), nil
 		}
 		if attempt == sendAttempts {
 			return kv.Version{}, false, fmt.Errorf("after %d attempts: %w", attempt, sent)

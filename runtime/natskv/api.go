@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/nats/hedge"
 	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/nats/pace"
@@ -154,7 +155,7 @@ func (a api) streamInfoWith(ctx context.Context, stream string, body any) (*jets
 			return nil, err
 		}
 		a.crowd.Answered(time.Since(asked), time.Now())
-		a.reach.note(&info)
+		a.reach.note(&info, bucket.Since(asked))
 		if !fromLeader(&info) {
 			return nil, errNoQuorum
 		}
@@ -169,6 +170,15 @@ type storedMsg struct {
 	Header  []byte    `json:"hdrs"`
 	Data    []byte    `json:"data"`
 	Time    time.Time `json:"time"`
+}
+
+// header returns the message's headers, or nil if it has none that can be parsed.
+func (m storedMsg) header() nats.Header {
+	if len(m.Header) == 0 {
+		return nil
+	}
+	h, _ := nats.DecodeHeadersMsg(m.Header) // it returns nil with an error
+	return h
 }
 
 type msgGetRequest struct {

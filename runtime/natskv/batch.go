@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/bucket"
@@ -74,11 +75,7 @@ func (b *Bucket) writeBatch(ctx context.Context, batch kv.Batch) (kv.Version, er
 			return kv.Version{}, &kv.BatchError{Index: i, Key: op.Key, Err: err}
 		}
 	}
-	expect := s.expect
-	return b.confirmed(ctx, s.name, "", func() (kv.Version, error) {
-		s.expect = slices.Clone(expect)
-		return b.send(ctx, lookup, &s)
-	})
+	return b.send(ctx, lookup, &s)
 }
 
 // batchWrite is the state of a batch across attempts.
@@ -88,6 +85,7 @@ type batchWrite struct {
 	// expect is the revision that each operation's key must have, or expectAny.
 	expect []uint64
 	check  fenceCheck
+	call   *call
 	// forever exempts the messages from the bucket's max age.
 	forever bool
 	// fences is true if the batch is a fence record, so that batch.Fence is no longer current after it.
@@ -127,26 +125,26 @@ func (b *Bucket) refusedBy2120(op string) error {
 // send publishes a batch with retries. The bucket must be open and allow atomic publish. lookup bounds the reads that
 // find out what was stored.
 func (b *Bucket) send(ctx, lookup context.Context, s *batchWrite) (kv.Version, error) {
-	retry := retries{op: s.name}
-	for {
+	var size int64
+	if op := &s.batch.Ops[0]; s.lead() == 0 {
+		size = messageSize(opHeader(op), op.Value)
+	}
+	c := b.newCall(s.name, "", size)
+	c.match, c.rest, s.call = s.batch.Match, uint64(s.lead()+len(s.batch.Ops)-1), c
+	v, err := b.complete(ctx, c, func() (last uint64, again bool, err error) {
 		s.check = b.checkOf(s.batch.Fence)
-		last, err := b.publishBatch(ctx, lookup, s)
-		if err == nil {
-			if !s.fences {
-				b.tail.stored(s.batch.Fence, last)
-			}
-			return kv.Revision(last), nil
+		if last, err = b.publishBatch(ctx, lookup, s); err == nil {
+			return last, false, nil
 		}
 		refused := slices.Clone(s.expect)
-		again, err := b.batchRefused(ctx, s, err)
-		if !again {
-			return kv.Version{}, err
-		}
-		retry.corrected = !slices.Equal(s.expect, refused)
-		if err := retry.next(ctx, b, err); err != nil {
-			return kv.Version{}, err
-		}
+		again, err = b.batchRefused(ctx, s, err)
+		c.corrected = !slices.Equal(s.expect, refused)
+		return 0, again, err
+	})
+	if err == nil && !s.fences {
+		b.tail.stored(s.batch.Fence, v.Seq())
 	}
+	return v, err
 }
 
 // preconditionOf returns the precondition of a batch operation.
@@ -214,8 +212,10 @@ func (b *Bucket) batchRefused(ctx context.Context, s *batchWrite, err error) (ag
 			return false, now
 		}
 		return true, err
-	case codeWrongLastSeqConstant, codeLastSeqNotReady, codeTooManyBatches:
+	case codeWrongLastSeqConstant, codeLastSeqNotReady, codeTooManyBatches, codeDuplicateInFlight:
 		return true, err
+	case codeDuplicateInBatch: // an earlier attempt is stored, and Bucket.complete finds its revision
+		return false, err
 	case codeBatchIncomplete:
 		if !refused.begun { // 2.12 returns this code when too many batches are in flight
 			return true, err
@@ -224,7 +224,7 @@ func (b *Bucket) batchRefused(ctx context.Context, s *batchWrite, err error) (ag
 	case codeBatchesOff:
 		return false, b.noBatches(s.name, err)
 	case codeBatchTooLarge:
-		return false, &kv.BatchSizeError{Ops: len(batch.Ops), Limit: statedLimit(err)}
+		return false, &kv.BatchSizeError{Ops: len(batch.Ops), Limit: int(statedNumber(err))}
 	case codeTTLDisabled, codeTTLInvalid:
 		return false, b.blame(batch, err, func(op *kv.BatchOp) bool { return op.Put.TTL != 0 })
 	case codeBatchHeaderRefused:
@@ -275,19 +275,6 @@ func (b *Bucket) blame(batch kv.Batch, err error, is func(*kv.BatchOp) bool) err
 	return fmt.Errorf("nothing stored: %w", asBucketError(b.name, err))
 }
 
-// statedLimit returns the number at the end of the server's error text, or 0.
-func statedLimit(err error) int {
-	var api *APIError
-	if !errors.As(err, &api) {
-		return 0
-	}
-	n, err := strconv.Atoi(api.Description[strings.LastIndexByte(api.Description, ' ')+1:])
-	if err != nil {
-		return 0
-	}
-	return n
-}
-
 // recheckBatch reads the current state and returns the failed precondition, or nil if the batch may be retried. It
 // checks the fence first, so that a locked-out writer never gets a conflict that invites a retry.
 func (b *Bucket) recheckBatch(ctx context.Context, s *batchWrite) error {
@@ -296,17 +283,13 @@ func (b *Bucket) recheckBatch(ctx context.Context, s *batchWrite) error {
 			return err
 		}
 	}
-	ops := s.batch.Ops
 	if want := s.batch.Match; want != nil {
-		info, err := b.api.streamInfo(ctx, b.stream)
-		if err != nil {
-			return fmt.Errorf("read the bucket's state after a revision mismatch: %w", asBucketError(b.name, err))
-		}
-		if got := info.State.LastSeq; got != *want {
-			return &kv.MatchError{Bucket: b.name, Want: *want, Got: got}
+		if err := b.recheckMatch(ctx, *want); err != nil {
+			return err
 		}
 	}
-	errs := make([]error, len(ops))
+	ops := s.batch.Ops
+	reads, errs := make([]keyRead, len(ops)), make([]error, len(ops))
 	free := make(chan struct{}, batchReads)
 	var wg sync.WaitGroup
 	for i := range ops {
@@ -316,14 +299,39 @@ func (b *Bucket) recheckBatch(ctx context.Context, s *batchWrite) error {
 		free <- struct{}{}
 		wg.Go(func() {
 			defer func() { <-free }()
-			s.expect[i], errs[i] = b.recheckKey(ctx, ops[i].Key, preconditionOf(&ops[i]), s.expect[i])
+			reads[i], errs[i] = b.readKey(ctx, ops[i].Key)
 		})
 	}
 	wg.Wait()
 	for i, err := range errs {
 		if err != nil {
+			err = rereadError(ops[i].Key, err)
+		} else if s.expect[i] != expectAny {
+			s.expect[i], err = b.decideOn(ctx, &reads[i], preconditionOf(&ops[i]), s.expect[i])
+		}
+		if err != nil {
 			return &kv.BatchError{Index: i, Key: ops[i].Key, Err: err}
 		}
 	}
 	return nil
+}
+
+// recheckMatch returns a *kv.MatchError if the bucket's last revision is not want. An earlier one may be that of a
+// deposed leader, so it needs a sole leader, or a marker that expects it.
+func (b *Bucket) recheckMatch(ctx context.Context, want uint64) error {
+	info, err := b.readSettings(ctx)
+	if err != nil {
+		return fmt.Errorf("read the bucket's state after a revision mismatch: %w", err)
+	}
+	got := info.State.LastSeq
+	if got == want {
+		return nil
+	}
+	if got < want && info.Config.Replicas > 1 && unanimousLeader(info) == "" && b.takesMarkers() {
+		_, err := b.mark(ctx, 0, nats.Header{headerExpectedLast: {strconv.FormatUint(got, 10)}})
+		if err != nil && b.takesMarkers() {
+			return nil
+		}
+	}
+	return &kv.MatchError{Bucket: b.name, Want: want, Got: got}
 }

@@ -7,7 +7,6 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/bucket"
@@ -65,7 +64,7 @@ func (o *batchAttempt) lookUp(ctx context.Context, lost error) (last uint64, _ e
 // maySkipMessages reports whether the bucket's server may acknowledge a batch of which it has left out a message.
 func (b *Bucket) maySkipMessages() bool {
 	c := &b.settings.Load().Config
-	return c.Replicas <= 1 && levelOfVersion(c.Metadata["_nats.ver"]) < levelConsumerLimit // that is the level of 2.15
+	return c.Replicas <= 1 && levelOfVersion(c.Metadata[metaVersion]) < levelConsumerLimit // that is the level of 2.15
 }
 
 // mayHaveSplit reports whether a part of a batch may be stored, after a storage limit has refused its last message.
@@ -90,7 +89,7 @@ func (b *Bucket) mayHaveSplit(ctx context.Context, s *batchWrite, refusal error)
 
 // splitsBatches reports whether a stream checks the storage limit of refusal only while it stores a batch.
 func splitsBatches(c *jetstream.StreamConfig, refusal error) bool {
-	checkedFirst := apiCode(refusal) == codeAccountFull && checksAccountFirst(c.Metadata["_nats.ver"])
+	checkedFirst := apiCode(refusal) == codeAccountFull && checksAccountFirst(c.Metadata[metaVersion])
 	return c.Replicas <= 1 && !checkedFirst
 }
 
@@ -124,9 +123,6 @@ func (o *batchAttempt) lastOfKey(ctx context.Context, index int) (storedMsg, err
 
 // owns reports whether msg is operation index of this batch.
 func (o *batchAttempt) owns(msg storedMsg, index int) bool {
-	if len(msg.Header) == 0 {
-		return false
-	}
-	h, err := nats.DecodeHeadersMsg(msg.Header)
-	return err == nil && first(h, headerBatchID) == o.id && first(h, headerBatchSeq) == strconv.Itoa(index+1+o.lead)
+	h := msg.header()
+	return first(h, headerBatchID) == o.id && first(h, headerBatchSeq) == strconv.Itoa(index+1+o.lead)
 }

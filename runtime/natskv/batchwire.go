@@ -26,8 +26,9 @@ const (
 	// headerBatchPlace is ours: "2/5" on the second of five messages. A mirror keeps it, and removes the server's headers.
 	headerBatchPlace   = "Fold-Batch"
 	headerExpectedLast = "Nats-Expected-Last-Sequence"
-	// headerMsgID keeps a batch from nats-server 2.12.0, the only release that refuses this header in a batch. The server that
-	// would commit the batch decides, so the versions of the others don't matter, nor does a change of the leader.
+	// headerMsgID is the ID by which the server drops duplicates; see call. It also keeps a batch from nats-server 2.12.0,
+	// the only release that refuses this header in a batch. The server that would commit the batch decides, so the
+	// versions of the others don't matter, nor does a change of the leader.
 	headerMsgID = "Nats-Msg-Id"
 
 	batchCommit = "1"
@@ -87,6 +88,9 @@ func (b *Bucket) publishBatch(ctx, lookup context.Context, s *batchWrite) (last 
 		return 0, fmt.Errorf("nothing stored: %w", err)
 	}
 	last, err = o.commit(ctx)
+	if errors.As(err, new(*refusedBatch)) {
+		s.call.refused(err, conditionsOf(s.check, s.expect...))
+	}
 	if apiCode(err) == codeBatchIncomplete && errors.Is(b.api.nc.LastError(), nats.ErrPermissionViolation) {
 		_ = backoff.Sleep(ctx, resendEvery) // a denied message leaves a gap, and that refusal can overtake the denial
 	}
@@ -143,6 +147,9 @@ func (o *batchAttempt) message(s *batchWrite, number, carrier int) (string, nats
 	}
 	if number == 1 && s.failsOn2120(o.b.settings.Load().Config.Replicas) {
 		h[headerMsgID] = []string{o.id}
+	}
+	if number == 1 {
+		h = s.call.identify(h)
 	}
 	h[headerBatchID] = []string{o.id}
 	h[headerBatchSeq] = []string{strconv.Itoa(number)}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/fold/bulk"
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/runtime/kv"
@@ -39,7 +40,9 @@ func (l bulkLog) Pipeline(ctx context.Context, ops []kv.BatchOp) ([]bulk.Answer,
 	if err != nil {
 		return nil, err
 	}
+	caller := ctx
 	p := pipeline{b: b, ops: ops, inbox: b.api.nc.NewInbox() + ".", answers: make([]bulk.Answer, len(ops))}
+	p.open = map[int]*call{}
 	subjects := make([]string, len(ops), len(ops)+1)
 	for i := range ops {
 		subjects[i] = b.putPrefix + ops[i].Key
@@ -59,6 +62,7 @@ func (l bulkLog) Pipeline(ctx context.Context, ops []kv.BatchOp) ([]bulk.Answer,
 	if err := b.checkInTime(ctx); err != nil {
 		return nil, err
 	}
+	began := time.Now()
 	p.send(ctx, subjects)
 	err = p.receive(ctx, replies, b.cfg.Timeout)
 	denied, _ := errors.AsType[*PermissionError](err)
@@ -74,7 +78,23 @@ func (l bulkLog) Pipeline(ctx context.Context, ops []kv.BatchOp) ([]bulk.Answer,
 			a.Err = &OutcomeUnknownError{Op: "write", Key: ops[i].Key, Err: err}
 		}
 	}
+	p.checkRefusals(caller, bucket.Since(began))
 	return p.answers, nil
+}
+
+// checkRefusals makes the outcome of each refused operation unknown, if a deposed leader may have given the refusal.
+func (p *pipeline) checkRefusals(ctx context.Context, during bucket.Span) {
+	if len(p.open) == 0 {
+		return
+	}
+	ctx, cancel := p.b.deadline(ctx)
+	defer cancel()
+	sole, err := p.b.hadSoleLeader(ctx, during)
+	for i, c := range p.open {
+		if c.attempts.Fate(bucket.Evidence{SoleLeader: sole}) == bucket.FateUnknown {
+			p.answers[i].Err = c.unknown(err)
+		}
+	}
 }
 
 // admit checks the operations before anything is sent, and returns the bucket to send them to.
@@ -102,7 +122,8 @@ type pipeline struct {
 	ops     []kv.BatchOp
 	inbox   string
 	answers []bulk.Answer
-	waiting int // messages that were sent and have no answer
+	open    map[int]*call // the operations that are refused, but may be stored
+	waiting int           // messages that were sent and have no answer
 }
 
 // send publishes the operations up to the first that can't be sent. The rest get its error.
@@ -173,6 +194,10 @@ func (p *pipeline) record(msg *nats.Msg) {
 		a.Err = p.refused(op, nats.ErrNoResponders)
 	case err == nil && ack.Error != nil:
 		a.Err = p.refused(op, ack.Error)
+		c := &call{retries: retries{op: "write", key: op.Key}}
+		if c.refused(p.b.withLimit(ack.Error, 0), conditionsOf(fenceCheck{}, op.At.Seq())); c.attempts.Open {
+			p.open[i] = c
+		}
 	case err != nil || ack.Seq == 0:
 		a.Err = &OutcomeUnknownError{Op: "write", Key: op.Key, Err: errUnparsable}
 	default:
@@ -182,11 +207,7 @@ func (p *pipeline) record(msg *nats.Msg) {
 
 // refused returns the error of an operation that was not stored.
 func (p *pipeline) refused(op *kv.BatchOp, err error) error {
-	const tooManyRequests = 429 // the stream's queue is full
-	api, _ := errors.AsType[*APIError](err)
-	code := apiCode(err)
-	mismatch := code == codeWrongLastSeq || code == codeWrongLastSeqConstant || code == codeLastSeqNotReady
-	if mismatch || leaderless(err) || api != nil && api.Code == tooManyRequests {
+	if isMismatch(err) || leaderless(err) || isOverloaded(err) {
 		return &kv.NotWrittenError{Op: "write", Key: op.Key, Attempts: 1, Err: err}
 	}
 	return p.b.writeRefused("write", op.Key, p.b.withLimit(err, messageSize(opHeader(op), op.Value)))

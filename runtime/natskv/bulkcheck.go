@@ -125,7 +125,7 @@ func (b *Bucket) headersOf(ops []kv.BatchOp, atomic bool, fence uint64) func(i i
 			return h
 		}
 	}
-	s := &batchWrite{batch: kv.Batch{Ops: ops, Fence: fence}, expect: make([]uint64, len(ops))}
+	s := &batchWrite{batch: kv.Batch{Ops: ops, Fence: fence}, expect: make([]uint64, len(ops)), call: new(call)}
 	for i := range ops {
 		s.expect[i] = ops[i].At.Seq()
 	}

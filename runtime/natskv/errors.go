@@ -77,12 +77,15 @@ const (
 	codeStoreFailed          = 10077
 	codeRollupRefused        = 10111
 	codeMaxBytesRequired     = 10113
+	codeSealed               = 10109
+	codeDuplicateInFlight    = 10158
 	codeTTLInvalid           = 10165
 	codeTTLDisabled          = 10166
 	codeBatchesOff           = 10174
 	codeBatchIncomplete      = 10176
 	codeBatchHeaderRefused   = 10177
 	codeBatchTooLarge        = 10199
+	codeDuplicateInBatch     = 10201
 	codeTooManyBatches       = 10210
 )
 
@@ -92,6 +95,19 @@ func apiCode(err error) uint16 {
 		return api.ErrCode
 	}
 	return 0
+}
+
+// isMismatch reports whether a message was refused because a condition failed, or could not be checked yet.
+func isMismatch(err error) bool {
+	code := apiCode(err)
+	return code == codeWrongLastSeq || code == codeWrongLastSeqConstant || code == codeLastSeqNotReady
+}
+
+// isOverloaded reports whether a message was refused because the stream's queue is full.
+func isOverloaded(err error) bool {
+	const tooManyRequests = 429
+	api, ok := errors.AsType[*APIError](err)
+	return ok && api.Code == tooManyRequests
 }
 
 // asBucketError adds the bucket's name to err, and maps "stream not found" to kv.ErrBucketNotFound.

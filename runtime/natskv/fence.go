@@ -79,15 +79,15 @@ func (c fenceCheck) set(b *Bucket, h nats.Header, expect uint64) {
 // checkMoved reads the fence key after a wrong-sequence error. It returns nil if the write may be retried.
 func (b *Bucket) checkMoved(ctx context.Context, c fenceCheck) error {
 	key := kv.FenceKey(c.key)
-	now, found, err := b.fenceEntry(ctx, c.key)
+	read, err := b.readKey(ctx, key)
+	if err == nil && read.msg.Seq == 0 && !c.absent { // a deposed leader may lack the record
+		read, err = b.confirm(ctx, read)
+	}
 	if err != nil {
 		return fmt.Errorf("find out why the server refused the write: %w", err)
 	}
-	refused := protocol.CheckRefused{Expected: c.expect}
-	if found {
-		refused.Found = now.Version.Seq()
-	}
-	if c.absent && !found {
+	refused := protocol.CheckRefused{Expected: c.expect, Found: read.msg.Seq}
+	if c.absent && refused.Found == 0 {
 		return nil
 	}
 	if protocol.CheckMoved(refused) {

@@ -82,17 +82,11 @@ func (b *Bucket) readStoredFence(ctx context.Context) (s storedFence, err error)
 	if err := b.ready(ctx); err != nil {
 		return s, err
 	}
-	request := msgGetRequest{LastFor: b.prefix + kv.FenceKey(0)}
-	s.msg, _, err = b.api.message(ctx, b.stream, request)
-	for b.readAgain(ctx, err) {
-		s.msg, _, err = b.api.message(ctx, b.stream, request)
-	}
+	s.msg, _, err = b.readMessage(ctx, msgGetRequest{LastFor: b.prefix + kv.FenceKey(0)})
 	if err != nil {
-		return s, asBucketError(b.name, err)
+		return s, err
 	}
-	if len(s.msg.Header) > 0 {
-		s.header, _ = nats.DecodeHeadersMsg(s.msg.Header) // without headers it counts as a first record
-	}
+	s.header = s.msg.header() // without headers it counts as a first record
 	s.info, err = b.readSettings(ctx)
 	return s, err
 }

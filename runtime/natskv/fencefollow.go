@@ -88,6 +88,15 @@ func (b *Bucket) writeAtTail(ctx context.Context, name string, op kv.BatchOp, fe
 	return kv.Version{}, true, nil
 }
 
+// recheckKey reads the key after a wrong-sequence error and evaluates the precondition again.
+func (b *Bucket) recheckKey(ctx context.Context, key string, decide precondition, refused uint64) (uint64, error) {
+	read, err := b.readKey(ctx, key)
+	if err != nil {
+		return refused, rereadError(key, err)
+	}
+	return b.decideOn(ctx, &read, decide, refused)
+}
+
 // proveAt is ProveFence for an open bucket. A lost reply is not reported as an unknown outcome, since the caller's
 // write was not sent.
 func (b *Bucket) proveAt(ctx context.Context, fence uint64) (kv.Version, error) {

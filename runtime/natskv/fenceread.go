@@ -74,14 +74,7 @@ func (b *Bucket) fenceEntry(ctx context.Context, i int) (e kv.Entry, found bool,
 	if err := b.ready(ctx); err != nil {
 		return e, false, err
 	}
-	request := msgGetRequest{LastFor: b.prefix + kv.FenceKey(i)}
-	msg, found, err := b.api.message(ctx, b.stream, request)
-	for b.readAgain(ctx, err) {
-		msg, found, err = b.api.message(ctx, b.stream, request)
-	}
-	if err != nil {
-		return e, false, asBucketError(b.name, err)
-	}
+	msg, found, err := b.readMessage(ctx, msgGetRequest{LastFor: b.prefix + kv.FenceKey(i)})
 	if found {
 		e.Update, err = b.decodeStored(msg)
 	}

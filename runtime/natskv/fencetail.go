@@ -64,7 +64,8 @@ type place struct {
 // publishUnder is publish for a message that checks the record at revision fence by itself, unless fence is 0.
 func (b *Bucket) publishUnder(ctx context.Context, op string, msg *nats.Msg, fence uint64) (uint64, error) {
 	if fence == 0 || fence == noRecord || b.settings.Load().Config.Replicas > 1 {
-		return b.publish(ctx, op, msg, b.api.exchange)
+		ack, err := b.publish(ctx, op, msg, b.api.exchange)
+		return ack.Seq, err
 	}
 	return b.publishIn(ctx, op, msg, &place{fence: fence})
 }
@@ -81,18 +82,18 @@ func (b *Bucket) publishAtTail(ctx context.Context, op string, msg *nats.Msg, fe
 }
 
 func (b *Bucket) publishIn(ctx context.Context, op string, msg *nats.Msg, p *place) (uint64, error) {
-	seq, err := b.publish(ctx, op, msg, func(ctx context.Context, msg *nats.Msg) (*nats.Msg, error) {
+	ack, err := b.publish(ctx, op, msg, func(ctx context.Context, msg *nats.Msg) (*nats.Msg, error) {
 		return b.api.exchangeWith(ctx, msg, func(ctx context.Context, msg *nats.Msg) (*nats.Msg, error) {
 			return b.requestInOrder(ctx, msg, p)
 		})
 	})
 	switch {
 	case err == nil:
-		b.tail.acknowledged(p, seq)
+		b.tail.acknowledged(p, ack.Seq)
 	case !errors.Is(err, kv.ErrOutcomeUnknown):
 		b.tail.refused(p)
 	}
-	return seq, err
+	return ack.Seq, err
 }
 
 // requestInOrder gives the message the next place, sends it before any later one, and waits for the reply.

@@ -12,21 +12,9 @@ import (
 
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
-	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// This file handles writes during elections and leader changes, and replies from a stale leader. Such a leader has been
-// replaced, but still answers from its old copy of the stream:
-//
-//	revision 7   a = 1    the last write that server A has; A is then cut off, and B is elected
-//	revision 8   a = 2    stored by B
-//	Update(a, at 8)       reaches A, which refuses it: the key is at revision 7
-//
-// Without a check the caller would get a conflict, although it has presented the key's current revision.
-//
-// So a refusal that names an older revision than the caller's is checked with a leader that is in contact with its majority.
-// Here B answers in place of A, so the write is sent again. If no such leader answers, the caller gets a *kv.NotWrittenError,
-// which is safe to retry.
+// This file handles writes during elections and leader changes.
 
 const (
 	// Retry limit and backoff for transient rejections.
@@ -134,101 +122,7 @@ func (b *Bucket) whileLeading(ctx context.Context) (_ context.Context, stop func
 	}
 }
 
-// mayBeStale reports whether an old leader could give the refusal err where the current one would not, and returns the
-// revision that the caller presented. A revision beyond the presented one is a conflict on every later leader too.
-func mayBeStale(err error) (presented uint64, ok bool) {
-	if e, ok := errors.AsType[*kv.ConflictError](err); ok {
-		return e.Expected.Seq(), e.Expected.IsUnknown() || e.Current.Seq() < e.Expected.Seq()
-	}
-	if e, ok := errors.AsType[*kv.MatchError](err); ok {
-		return e.Want, e.Got < e.Want
-	}
-	if e, ok := errors.AsType[*kv.FenceMovedError](err); ok {
-		return e.Want, e.Got < e.Want
-	}
-	return 0, errors.Is(err, kv.ErrKeyExists)
-}
-
-// confirmed runs write, and runs it again if its refusal may have come from an old leader. Only a leader in contact
-// with its majority answers readSettings. One that lacks the presented revision must also store a message.
-func (b *Bucket) confirmed(ctx context.Context, op, key string, write func() (kv.Version, error)) (kv.Version, error) {
-	before := b.settings.Load()
-	v, refusal := write()
-	presented, doubt := mayBeStale(refusal)
-	if !doubt || b.unreplicated() {
-		return v, refusal
-	}
-	info, err := b.readSettings(ctx)
-	switch {
-	case err != nil:
-	case info.Config.Replicas <= 1:
-		return v, refusal
-	case info.State.LastSeq < presented:
-		err = b.storeProof(ctx)
-	case leaderOf(info) == leaderOf(before.StreamInfo):
-		return v, refusal
-	}
-	if err != nil {
-		return v, unconfirmed(op, key, err)
-	}
-	return write()
-}
-
 func (b *Bucket) unreplicated() bool {
 	s := b.recentSettings()
 	return s != nil && s.Config.Replicas <= 1
-}
-
-func unconfirmed(op, key string, err error) error {
-	if lost, ok := errors.AsType[*OutcomeUnknownError](err); ok { // of the proof, not of the caller's write
-		err = lost.Err
-	}
-	return &kv.NotWrittenError{Op: op, Key: key, Attempts: 1, Err: fmt.Errorf("the server that answered may no longer lead the bucket: %w", err)}
-}
-
-var _ kv.LeaderConfirmer = (*Bucket)(nil)
-
-// ConfirmLeader stores a delete marker on a reserved key if the bucket is replicated. See kv.LeaderConfirmer.
-func (b *Bucket) ConfirmLeader(ctx context.Context) error {
-	ctx, cancel := b.deadline(ctx)
-	defer cancel()
-	b, err := b.writeTarget(ctx)
-	if err != nil || b.unreplicated() {
-		return err
-	}
-	info, err := b.readSettings(ctx)
-	if err == nil && info.Config.Replicas > 1 {
-		err = b.storeProof(ctx)
-	}
-	if err != nil {
-		return unconfirmed("confirm leader", "", err)
-	}
-	return nil
-}
-
-// storeProof writes a delete marker, so that other clients list no new key. If the bucket is full or the key is denied,
-// the leader's own view of its followers has to do.
-func (b *Bucket) storeProof(ctx context.Context) error {
-	_, h := deleteHeader(false)
-	_, err := b.writeCheck(ctx, "confirm leader", nil, h, 0)
-	if apiCode(err) != 0 || errors.Is(err, nats.ErrPermissionViolation) {
-		if _, lookup := b.readSettings(ctx); lookup == nil {
-			return nil
-		}
-	}
-	return err
-}
-
-// writeCheck writes a check key. Storing that twice does no harm, so it is sent again when no answer comes.
-func (b *Bucket) writeCheck(ctx context.Context, op string, value []byte, h nats.Header, fence uint64) (kv.Version, error) {
-	key := kv.CheckKey(int(b.checks.Load() % protocol.FenceKeys))
-	for wait := resendEvery; ; wait += writeWaitMost { // grows, for a leader that is only slow
-		try, cancel := context.WithTimeout(ctx, wait)
-		v, err := b.writeAt(try, op, key, value, h, atAny, fence)
-		cancel()
-		lost := errors.Is(err, context.DeadlineExceeded) || errors.Is(err, nats.ErrDisconnected) || errors.Is(err, errLeaderChanged)
-		if !lost || backoff.Sleep(ctx, writeWaitFirst) != nil {
-			return v, err
-		}
-	}
 }

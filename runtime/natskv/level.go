@@ -2,7 +2,6 @@ package natskv
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -43,9 +42,21 @@ func levelOfVersion(version string) int {
 }
 
 // checksAccountFirst reports whether a version is known to check a whole batch against the account's limit before it
-// stores any of it. A prerelease is not, since it may be from before that change.
-func checksAccountFirst(version string) bool {
-	v := make([]int, 3)
-	_, err := fmt.Sscanf(version, "%d.%d.%d", &v[0], &v[1], &v[2])
-	return err == nil && !strings.Contains(version, "-") && slices.Compare(v, []int{2, 15, 4}) >= 0
+// stores any of it.
+func checksAccountFirst(version string) bool { return versionAtLeast(version, 2, 15, 4) }
+
+// metaVersion is the entry of a stream's metadata that has the version of its leader, from nats-server 2.11 on.
+const metaVersion = "_nats.ver"
+
+// versionAtLeast reports whether version is a release from least on. A prerelease is not, since it may lack a change.
+func versionAtLeast(version string, least ...int) bool {
+	var v []int
+	for part := range strings.SplitSeq(version, ".") {
+		n, err := strconv.Atoi(part)
+		if err != nil {
+			return false
+		}
+		v = append(v, n)
+	}
+	return slices.Compare(v, least) >= 0
 }

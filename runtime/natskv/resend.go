@@ -5,11 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/nats/natsdial"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -89,7 +91,22 @@ func fromLeader(info *jetstream.StreamInfo) bool {
 	if info.Config.Replicas <= 1 || info.Cluster == nil {
 		return true
 	}
-	var silences []int64
+	return protocol.LeaderInContact(info.Cluster.Leader != "", silencesOf(info))
+}
+
+// unanimousLeader is leaderOf if the leader is in contact with all replicas, and otherwise "".
+func unanimousLeader(info *jetstream.StreamInfo) string {
+	if info.Cluster == nil || len(info.Cluster.Replicas) == 0 || len(info.Cluster.Replicas) < info.Config.Replicas-1 {
+		return ""
+	}
+	if slices.Max(silencesOf(info)) > protocol.LeaderLease {
+		return ""
+	}
+	return leaderOf(info)
+}
+
+// silencesOf returns the nanoseconds since the leader has heard from each other replica.
+func silencesOf(info *jetstream.StreamInfo) (silences []int64) {
 	for _, r := range info.Cluster.Replicas {
 		silence := r.Active.Nanoseconds()
 		if silence == 0 && !r.Current { // never in contact
@@ -97,7 +114,7 @@ func fromLeader(info *jetstream.StreamInfo) bool {
 		}
 		silences = append(silences, silence)
 	}
-	return protocol.LeaderInContact(info.Cluster.Leader != "", silences)
+	return silences
 }
 
 // pingWithin reports whether the server answers a ping within d. If it does not, an awaited reply may be queued behind
@@ -139,15 +156,23 @@ type reach struct {
 	cutOff     bool // the server reported no contact with its cluster's leader
 	moves      int  // forced reconnects since the leader last answered
 	movedAt    time.Time
+	unanimous  bucket.Unanimity
 }
 
-func (r *reach) note(info *jetstream.StreamInfo) {
+func (r *reach) note(info *jetstream.StreamInfo, during bucket.Span) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.replicated = info.Config.Replicas > 1
+	r.unanimous = r.unanimous.After(unanimousLeader(info), during)
 	if fromLeader(info) {
 		r.moves, r.cutOff = 0, false
 	}
+}
+
+func (r *reach) unanimity() bucket.Unanimity {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.unanimous
 }
 
 // tryAnotherServer reconnects if another known server may reach the bucket's leader. A server that is cut

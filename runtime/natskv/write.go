@@ -9,6 +9,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/nats/natsdial"
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/runtime/kv"
@@ -104,9 +105,27 @@ func (b *Bucket) write(ctx context.Context, name string, op kv.BatchOp) (kv.Vers
 	if err != nil {
 		return kv.Version{}, fmt.Errorf("%s: %w", name, err)
 	}
-	return b.confirmed(ctx, name, op.Key, func() (kv.Version, error) {
-		return b.writeAt(ctx, name, op.Key, op.Value, opHeader(&op), preconditionOf(&op), fence)
-	})
+	if err := b.prepareForRaces(ctx, &op); err != nil {
+		return kv.Version{}, fmt.Errorf("%s: nothing stored: %w", name, err)
+	}
+	return b.writeAt(ctx, name, op.Key, op.Value, opHeader(&op), preconditionOf(&op), fence)
+}
+
+// prepareForRaces learns who leads the stream before a conditional write to nats-server 2.11. That release refuses a
+// write while a rival's is in flight, and can't deduplicate. So only a sole leader proves that the rival has won.
+func (b *Bucket) prepareForRaces(ctx context.Context, op *kv.BatchOp) error {
+	c := &b.settings.Load().Config
+	if c.Replicas <= 1 || b.api.heartbeats || !isConditional(op) {
+		return nil
+	}
+	if levelOfVersion(c.Metadata[metaVersion]) != levelMessageTTL {
+		return nil
+	}
+	if b.recentSettings() != nil && b.api.reach.unanimity().Holds() {
+		return nil
+	}
+	_, err := b.readSettings(ctx)
+	return err
 }
 
 // admit checks a single write before anything is sent, and returns the bucket to send it to.
@@ -121,58 +140,104 @@ func (b *Bucket) admit(ctx context.Context, key string, o kv.PutOptions) (*Bucke
 	return b, b.checkWrite(ctx, key, o)
 }
 
-// writeAt is the retry loop of write. The bucket must be open, and reserved keys are allowed.
+// writeAt is write for an open bucket. It allows reserved keys.
 func (b *Bucket) writeAt(ctx context.Context, op, key string, value []byte, h nats.Header, decide precondition, fence uint64) (kv.Version, error) {
-	expect, err := decide(expectAny, nil)
-	if err != nil {
-		return kv.Version{}, fmt.Errorf("%s: %w", op, err)
+	return b.writeAs(ctx, b.newCall(op, key, messageSize(h, value)), value, h, decide, fence)
+}
+
+// writeAs makes the attempts of a call that is one message.
+func (b *Bucket) writeAs(
+	ctx context.Context, c *call, value []byte, h nats.Header, decide precondition, fence uint64,
+) (kv.Version, error) {
+	var err error
+	if c.expect, err = decide(expectAny, nil); err != nil {
+		return kv.Version{}, fmt.Errorf("%s: %w", c.op, err)
 	}
-	check := b.checkOf(fence)
-	retry := retries{op: op, key: key}
-	for {
-		seq, err := b.publishUnder(ctx, op, b.message(key, value, check.header(b, h, expect)), fence)
+	c.onOwnKey = c.expect != expectAny
+	h = c.identify(h)
+	return b.complete(ctx, c, func() (seq uint64, again bool, err error) {
+		check := b.checkOf(fence)
+		seq, err = b.publishUnder(ctx, c.op, b.message(c.key, value, check.header(b, h, c.expect)), fence)
 		if err == nil {
-			return kv.Revision(seq), nil
+			return seq, false, nil
 		}
-		switch apiCode(err) {
-		case codeWrongLastSeq:
-			var stop error
-			if check.enabled() {
-				stop = b.checkMoved(ctx, check)
-			} else {
-				refused := expect
-				expect, stop = b.recheckKey(ctx, key, decide, expect)
-				retry.corrected = expect != refused
-			}
-			if stop != nil {
-				return kv.Version{}, fmt.Errorf("%s: %w", op, stop)
-			}
-		case codeWrongLastSeqConstant, codeLastSeqNotReady:
-		default:
-			if !leaderless(err) {
-				return kv.Version{}, b.writeRefused(op, key, err)
-			}
+		c.refused(err, conditionsOf(check, c.expect))
+		var stop error
+		switch {
+		case apiCode(err) == codeWrongLastSeq && check.enabled():
+			stop = b.checkMoved(ctx, check)
+		case apiCode(err) == codeWrongLastSeq:
+			stop = b.recheckOwnKey(ctx, c, decide)
+		case !isMismatch(err) && !isDuplicate(err) && !leaderless(err):
+			return 0, false, b.writeRefused(c.op, c.key, err)
 		}
-		if err := retry.next(ctx, b, err); err != nil {
-			return kv.Version{}, err
+		if stop != nil {
+			return 0, false, fmt.Errorf("%s: %w", c.op, stop)
 		}
-		check = b.checkOf(fence)
+		return 0, true, err
+	})
+}
+
+// conditionsOf describes an attempt that checks the fence, and expects revisions of keys.
+func conditionsOf(check fenceCheck, expect ...uint64) bucket.Refused {
+	r := bucket.Refused{Expected: check.expect, Creates: check.absent}
+	for _, revision := range expect {
+		if revision != expectAny {
+			r.Expected, r.Creates = max(r.Expected, revision), r.Creates || revision == 0
+		}
+	}
+	return r
+}
+
+// recheckOwnKey reads the call's key after a wrong-sequence error. It sets the revision to expect next, or returns why
+// the write fails.
+func (b *Bucket) recheckOwnKey(ctx context.Context, c *call, decide precondition) error {
+	read, err := b.readKey(ctx, c.key)
+	if err != nil {
+		return rereadError(c.key, err)
+	}
+	if c.examineKey(read); c.evidence.Own {
+		return nil
+	}
+	expect, err := b.decideOn(ctx, &read, decide, c.expect)
+	if c.examineKey(read); err == nil {
+		c.expect, c.corrected = expect, expect != c.expect
+	}
+	return err
+}
+
+func rereadError(key string, err error) error {
+	return fmt.Errorf("read the key after a revision mismatch: %q: %w", key, err)
+}
+
+// decideOn evaluates a precondition on a read. If a stale read could explain its failure, it confirms the read first.
+func (b *Bucket) decideOn(ctx context.Context, read *keyRead, decide precondition, refused uint64) (uint64, error) {
+	for {
+		var now *kv.Entry
+		if read.msg.Seq != 0 {
+			u, err := b.decodeStored(read.msg)
+			if err != nil {
+				return refused, rereadError(read.key, err)
+			}
+			now = &kv.Entry{Update: u}
+		}
+		expect, err := decide(refused, now)
+		if read.current || !mayBeStale(err) {
+			return expect, err
+		}
+		if *read, err = b.confirm(ctx, *read); err != nil {
+			return refused, unconfirmed("read", read.key, err)
+		}
 	}
 }
 
-// recheckKey reads the key after a wrong-sequence error and evaluates the precondition again.
-func (b *Bucket) recheckKey(ctx context.Context, key string, decide precondition, refused uint64) (expect uint64, err error) {
-	now, found, err := b.entry(ctx, key)
-	for b.readAgain(ctx, err) {
-		now, found, err = b.entry(ctx, key)
+// mayBeStale reports whether a failed precondition may hold on a later leader. It can't once the key is beyond the
+// expected revision.
+func mayBeStale(err error) bool {
+	if e, ok := errors.AsType[*kv.ConflictError](err); ok {
+		return e.Expected.IsUnknown() || e.Current.Seq() < e.Expected.Seq()
 	}
-	switch {
-	case err != nil:
-		return refused, fmt.Errorf("read the key after a revision mismatch: %w", err)
-	case !found:
-		return decide(refused, nil)
-	}
-	return decide(refused, &now)
+	return errors.Is(err, kv.ErrKeyExists)
 }
 
 // message returns the message that writes a key.
@@ -180,14 +245,21 @@ func (b *Bucket) message(key string, value []byte, h nats.Header) *nats.Msg {
 	return &nats.Msg{Subject: b.putPrefix + key, Data: value, Header: h}
 }
 
+// pubAck is the reply to a message that is stored.
+type pubAck struct {
+	Seq uint64 `json:"seq"`
+	// Duplicate is true if Seq is the revision of an earlier message with the same ID.
+	Duplicate bool `json:"duplicate"`
+}
+
 // publish sends the message once, through exchange, and reads the acknowledgement.
-func (b *Bucket) publish(ctx context.Context, op string, msg *nats.Msg, exchange natsperm.Requester) (uint64, error) {
+func (b *Bucket) publish(ctx context.Context, op string, msg *nats.Msg, exchange natsperm.Requester) (pubAck, error) {
 	key, value, h := msg.Subject[len(b.putPrefix):], msg.Data, msg.Header
 	if err := b.awaitSendable(ctx); err != nil {
-		return 0, err
+		return pubAck{}, err
 	}
-	if err := b.checkInTime(ctx); err != nil {
-		return 0, err
+	if err := b.checkInTime(ctx); err != nil && !kv.Reserved(key) { // a marker may follow a fence
+		return pubAck{}, err
 	}
 	ctx, stop := b.whileLeading(ctx)
 	defer stop()
@@ -197,25 +269,24 @@ func (b *Bucket) publish(ctx context.Context, op string, msg *nats.Msg, exchange
 			if context.Cause(ctx) == errLeaderChanged {
 				err = errLeaderChanged
 			}
-			return 0, &OutcomeUnknownError{Op: op, Key: key, Err: err}
+			return pubAck{}, &OutcomeUnknownError{Op: op, Key: key, Err: err}
 		}
-		return 0, b.withLimit(err, messageSize(h, value))
+		return pubAck{}, b.withLimit(err, messageSize(h, value))
 	}
 	var ack struct {
-		Error  *APIError `json:"error"`
-		Stream string    `json:"stream"`
-		Seq    uint64    `json:"seq"`
+		pubAck
+		Error *APIError `json:"error"`
 	}
 	if err := json.Unmarshal(reply.Data, &ack); err != nil {
-		return 0, &OutcomeUnknownError{Op: op, Key: key, Err: fmt.Errorf("%w: %w", errUnparsable, err)}
+		return pubAck{}, &OutcomeUnknownError{Op: op, Key: key, Err: fmt.Errorf("%w: %w", errUnparsable, err)}
 	}
 	if ack.Error != nil {
-		return 0, b.withLimit(ack.Error, messageSize(h, value))
+		return pubAck{}, b.withLimit(ack.Error, messageSize(h, value))
 	}
 	if ack.Seq == 0 {
-		return 0, &OutcomeUnknownError{Op: op, Key: key, Err: errUnparsable}
+		return pubAck{}, &OutcomeUnknownError{Op: op, Key: key, Err: errUnparsable}
 	}
-	return ack.Seq, nil
+	return ack.pubAck, nil
 }
 
 // awaitSendable returns nil once a message would be sent at once. While the client reconnects it would keep the message,

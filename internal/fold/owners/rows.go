@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/sys/elect"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -166,7 +167,7 @@ func (s *Session) Release(ctx context.Context, key string, purge bool) (kv.Versi
 				return deleted, err
 			}
 		}
-		e, err := read(ctx, s.tables.Bucket, key)
+		e, err := s.readOwner(ctx, key)
 		if err != nil {
 			return kv.Version{}, err
 		}
@@ -180,6 +181,17 @@ func (s *Session) Release(ctx context.Context, key string, purge bool) (kv.Versi
 		}
 		at = e.Version
 	}
+}
+
+// readOwner is read for a write that depends on the row's owner. Unless the row is the session's, that write may be
+// left out or refused, so the read is confirmed.
+func (s *Session) readOwner(ctx context.Context, key string) (kv.Entry, error) {
+	began := time.Now()
+	e, err := read(ctx, s.tables.Bucket, key)
+	if err != nil || e.Op == kv.OpPut && s.owns(&e.Update) {
+		return e, err
+	}
+	return bucket.ConfirmEntry(ctx, s.tables.Bucket, key, e, bucket.Since(began))
 }
 
 // noteOwnerless warns if a delete finds that a row which the session has written has no session now. The delete may come before

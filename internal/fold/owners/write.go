@@ -162,7 +162,7 @@ func prepareSteps(ctx context.Context, steps []step, conflicted bool) error {
 		return nil
 	}
 	err := each(ctx, toRead, func(ctx context.Context, key string, st *step) error {
-		e, err := read(ctx, st.Session.tables.Bucket, key)
+		e, err := st.Session.readOwner(ctx, key)
 		if err != nil {
 			return fmt.Errorf("read the row's owner: %w", err)
 		}

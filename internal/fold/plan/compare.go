@@ -8,7 +8,9 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/fold/owners"
 	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/runtime/kv"
@@ -81,19 +83,28 @@ func (c *comparison) read(ctx context.Context) (err error) {
 	}
 	c.stored, c.others = make([]Stored, len(c.Rows)), map[string]Stored{}
 	prefixes, keys := c.toRead()
+	began := time.Now()
 	found, err := readEach(ctx, p.bucket, keys)
 	if err != nil {
 		return err
 	}
-	for i, key := range keys {
-		c.note(key, found[i])
-	}
+	during := bucket.Since(began)
 	if len(prefixes) > 0 {
 		if err := c.list(ctx, prefixes, c.note); err != nil {
 			return err
 		}
 	}
-	return p.checkLog(ctx, 0)
+	if err := p.checkLog(ctx, 0); err != nil {
+		return err
+	}
+	// A row that seems to be as wanted gets no write, whose condition would expose a stale read.
+	if err := confirmEach(ctx, p.bucket, keys, found, during, func(int) bool { return true }); err != nil {
+		return err
+	}
+	for i, key := range keys {
+		c.note(key, found[i])
+	}
+	return nil
 }
 
 // toRead returns the prefixes to list, and the keys to read one by one.

@@ -45,7 +45,7 @@ const (
 	Pending State = iota
 	// Done means that the bucket has stored the change, or an equal one.
 	Done
-	// Conflict means that another writer has changed the key since the plan.
+	// Conflict means that another writer has changed the key since the plan, and that the change is not stored.
 	Conflict
 	// Unknown means that the change was sent, and may be stored.
 	Unknown
@@ -59,6 +59,8 @@ type Reread struct {
 	Existed, AsWanted bool
 	// OnlyStatus is true if the row differs from the compared one at most in its status.
 	OnlyStatus bool
+	// Unanswered is true if the outcome of an attempt is unknown. Another writer may have overwritten that one.
+	Unanswered bool
 }
 
 // Recheck returns the state of such a write. A Pending one may be sent again, on condition of Found and with the status found.
@@ -70,6 +72,8 @@ func Recheck(r Reread) State {
 		return Pending
 	case r.AsWanted:
 		return Done
+	case r.Unanswered:
+		return Unknown
 	}
 	return Conflict
 }

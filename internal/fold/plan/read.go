@@ -7,6 +7,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/fold/bulk"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
@@ -65,6 +66,29 @@ func readEach(ctx context.Context, b kv.Bucket, keys []string) ([]Stored, error)
 		})
 	}
 	return found, g.Wait()
+}
+
+// confirmEach replaces each result of readEach that is stale, if doubtful selects it. After a call of Info, that takes
+// no request while the bucket's replicas are well.
+func confirmEach(
+	ctx context.Context, b kv.Bucket, keys []string, found []Stored, during bucket.Span, doubtful func(i int) bool,
+) error {
+	g, ctx := errgroup.WithContext(ctx)
+	g.SetLimit(requests)
+	for i, key := range keys {
+		if !doubtful(i) {
+			continue
+		}
+		g.Go(func() error {
+			read := kv.Entry{Update: kv.Update{Version: kv.Revision(found[i].Revision)}}
+			now, err := bucket.ConfirmEntry(ctx, b, key, read, during)
+			if err == nil && now.Version.Seq() != found[i].Revision {
+				found[i] = storedOf(&now.Update)
+			}
+			return err
+		})
+	}
+	return g.Wait()
 }
 
 // originOf returns the bucket that stores b's writes.

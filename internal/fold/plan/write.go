@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -206,20 +207,29 @@ func (w *writer) settle(ctx context.Context, part []*Change) error {
 	if err != nil {
 		return err
 	}
+	began := time.Now()
 	found, err := readEach(ctx, origin, keys)
+	during := bucket.Since(began)
 	if err == nil {
 		err = w.checkLog(ctx, w.seen)
+	}
+	if err == nil { // a key that seems to have gone back, or to exist again, may be a deposed leader's
+		err = confirmEach(ctx, origin, keys, found, during, func(i int) bool {
+			expected := open[i].Old.Revision
+			return found[i].Revision < expected || expected == 0 && found[i].Revision != 0
+		})
 	}
 	if err != nil {
 		return err
 	}
-	var conflict error
+	var conflict, lost error
 	w.busy = false
 	for i, c := range open {
 		now := &found[i]
 		reread := Reread{
 			Expected: c.Old.Revision, Found: now.Revision, Existed: c.Old.Exists() || c.Kind == Delete,
 			AsWanted: c.leaves(now) && (!w.EqualConflicts || c.State == Unknown), OnlyStatus: c.onlyStatusChanged(now),
+			Unanswered: c.State == Unknown,
 		}
 		switch Recheck(reread) {
 		case Pending: // an Unknown one may still arrive
@@ -232,6 +242,10 @@ func (w *writer) settle(ctx context.Context, part []*Change) error {
 			c.Old.Revision = now.Revision
 		case Done:
 			w.record(c, now.Revision, nil)
+		case Unknown:
+			if lost == nil {
+				lost = fmt.Errorf("key %q: another writer has changed it since, before or after this write", c.Key)
+			}
 		default:
 			c.State = Conflict
 			if conflict == nil && !w.SkipConflicts {
@@ -241,7 +255,7 @@ func (w *writer) settle(ctx context.Context, part []*Change) error {
 			}
 		}
 	}
-	return conflict
+	return cmp.Or(lost, conflict)
 }
 
 // leaves reports whether s is what the change would leave in the bucket.

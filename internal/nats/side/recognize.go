@@ -21,6 +21,11 @@ const sampledKeys, sampledValues = 256, 8
 // mostListed is the number of keys that a server lists in one answer.
 const mostListed = 100_000
 
+// Describes reports whether a stream's description is that of a side bucket.
+func Describes(description string) bool {
+	return slices.ContainsFunc(specs[:], func(s spec) bool { return strings.HasPrefix(description, s.description) })
+}
+
 // recognize reports whether a stream is proven to be the side bucket. It returns ErrForeign if it is something else.
 func (s *Set) recognize(ctx context.Context, k Kind, info *jetstream.StreamInfo) (proven bool, err error) {
 	c := &info.Config

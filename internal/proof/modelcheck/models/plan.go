@@ -36,6 +36,8 @@ type planChange struct {
 	state    plan.State
 	compared planMessage
 	expect   uint64
+	// sent is true once the change was sent, and stored once the bucket has stored it.
+	sent, stored bool
 }
 
 type planState struct {
@@ -66,6 +68,7 @@ const (
 	planOnlyNeeded  = "only differences are written, and only under the prefix"
 	planPutsFirst   = "a delete is sent after the puts are stored"
 	planTruthful    = "without another writer, a plan has no conflict and ends with the wanted rows"
+	planNotStored   = "a change that has a conflict is not stored"
 	planConverges   = "a new plan can always reach the wanted rows"
 )
 
@@ -117,11 +120,13 @@ func (f planForge) next(s planState, a planAction) (planState, bool) {
 		if c.kind == plan.Delete && !s.raced && s.keys[planWanted].value != planOurs {
 			s.broken = planPutsFirst
 		}
+		c.sent = true
 		s.flying[a.key] = *c
 		return s, pending && plan.MaySend(c.kind, s.changes[planWanted].open() && !f.unordered)
 	case "arrive":
 		if sent := s.flying[a.key]; sent.open() && sent.expect == now.revision {
 			s.store(a.key, sent.leaves())
+			c.stored = c.sent
 			if sent.kind != plan.Delete {
 				s.keys[a.key].status = sent.compared.status
 				if sent.compared.status != now.status {
@@ -136,6 +141,7 @@ func (f planForge) next(s planState, a planAction) (planState, bool) {
 	case "reread":
 		r := plan.Reread{Expected: c.expect, Found: now.revision, Existed: c.compared.value != planNoRow, AsWanted: now.value == c.leaves()}
 		r.OnlyStatus = r.Existed && now.value == c.compared.value
+		r.Unanswered = c.sent
 		if f.reread != nil {
 			f.reread(&r)
 		}
@@ -183,7 +189,11 @@ func planModel(f planForge) modelcheck.Model[planState, planAction] {
 		Properties: []modelcheck.Property[planState]{
 			never(planKeepsOthers), never(planKeepsStatus), never(planOnlyNeeded), never(planPutsFirst),
 			modelcheck.Always(planTruthful, func(s planState) bool {
-				return s.raced || s.changes[planWanted].state != plan.Conflict && (!s.finished() || s.asWanted())
+				state := s.changes[planWanted].state
+				return s.raced || state != plan.Conflict && state != plan.Unknown && (!s.finished() || s.asWanted())
+			}),
+			modelcheck.Always(planNotStored, func(s planState) bool {
+				return s.changes[planWanted].state != plan.Conflict || !s.changes[planWanted].stored
 			}),
 			modelcheck.Reachable(planConverges, func(s planState) bool { return s.finished() && s.asWanted() }),
 		},
@@ -204,6 +214,8 @@ func planMutations() (all []modelcheck.Mutation) {
 	add("a lost answer is a conflict", planTruthful, planForge{reread: func(r *plan.Reread) { r.AsWanted = false }})
 	add("a removed marker is a conflict", planTruthful, planForge{reread: func(r *plan.Reread) { r.Existed = true }})
 	add("a new status is a conflict", planTruthful, planForge{reread: func(r *plan.Reread) { r.OnlyStatus = false }})
+	add("an overwritten change is a conflict", planNotStored,
+		planForge{reread: func(r *plan.Reread) { r.Unanswered = false }})
 	add("a retry has the old status", planKeepsStatus, planForge{oldStatus: true})
 	add("deletes don't wait", planPutsFirst, planForge{unordered: true})
 	return all

@@ -144,11 +144,10 @@ func (s *store) replace(ctx context.Context, key string, r io.Reader, expect *ob
 			return err
 		}
 	}
-	switch _, err = s.publishJSON(ctx, s.kvPrefix+s.subject(key), e, condition); {
-	case err == nil:
+	// After any error the key may refer to the upload: a deposed stream leader refuses what its successor stores.
+	// CleanUploads removes the upload if it does not.
+	if _, err = s.publishJSON(ctx, s.kvPrefix+s.subject(key), e, condition); err == nil {
 		s.discard(ctx, old.Blob)
-	case errors.Is(err, objects.ErrConflict): // after any other error the key may refer to the upload
-		s.discard(ctx, e.Blob)
 	}
 	return err
 }

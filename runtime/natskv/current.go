@@ -1,0 +1,241 @@
+package natskv
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"strconv"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
+)
+
+// This file confirms reads. A deposed stream leader answers them from its stale copy, and can do so even after its
+// successor has acknowledged a write of the same client.
+//
+// While every replica follows one leader there is no deposed one, and the stream's info shows that. Otherwise a marker
+// proves a read: it expects the revision that was read, and only a leader with a majority can store it.
+
+// headerCancels is ours, on a marker that has taken the ID of a call.
+const headerCancels = "Fold-Cancels"
+
+var errNotConfirmed = errors.New("the stream leader has not confirmed it")
+
+var (
+	_ bucket.EntryConfirmer = (*Bucket)(nil)
+	_ kv.LeaderConfirmer    = (*Bucket)(nil)
+)
+
+// keyRead is a read of a key's last message.
+type keyRead struct {
+	key    string
+	msg    storedMsg // zero if there is none
+	during bucket.Span
+	// current is true once msg is known to have been the last one at some moment since the read began.
+	current bool
+}
+
+func (b *Bucket) readKey(ctx context.Context, key string) (keyRead, error) {
+	began := time.Now()
+	msg, _, err := b.readMessage(ctx, msgGetRequest{LastFor: b.prefix + key})
+	return keyRead{key: key, msg: msg, during: bucket.Since(began)}, err
+}
+
+// readMessage reads a message for a write, so it tries again when the connection moves to another server.
+func (b *Bucket) readMessage(ctx context.Context, req msgGetRequest) (msg storedMsg, found bool, err error) {
+	msg, found, err = b.api.message(ctx, b.stream, req)
+	for b.readAgain(ctx, err) {
+		msg, found, err = b.api.message(ctx, b.stream, req)
+	}
+	if err != nil {
+		return msg, false, asBucketError(b.name, err)
+	}
+	return msg, found, nil
+}
+
+// ConfirmEntry returns read if that result of [Bucket.Entry] was current, and otherwise a later one. A mirror asks its
+// origin. It is for the packages of this module.
+func (b *Bucket) ConfirmEntry(ctx context.Context, key string, read kv.Entry, during bucket.Span) (kv.Entry, error) {
+	ctx, cancel := b.deadline(ctx)
+	defer cancel()
+	origin, err := b.writeTarget(ctx)
+	now := keyRead{key: key, msg: storedMsg{Seq: read.Version.Seq()}, during: during}
+	if err == nil && origin != b {
+		now, err = origin.readKey(ctx, key)
+	}
+	if err == nil {
+		now, err = origin.confirm(ctx, now)
+	}
+	switch {
+	case err != nil:
+		return kv.Entry{}, unconfirmed("read", key, err)
+	case now.msg.Seq == read.Version.Seq():
+		return read, nil
+	case now.msg.Seq == 0:
+		return kv.Entry{}, nil
+	}
+	u, err := origin.decodeStored(now.msg)
+	return kv.Entry{Update: u}, err
+}
+
+// confirm returns read as current, or a later read that is.
+func (b *Bucket) confirm(ctx context.Context, read keyRead) (keyRead, error) {
+	var marker uint64 // any message after it was written during this call
+	for attempt := range writeAttempts {
+		sole, err := b.hadSoleLeader(ctx, read.during)
+		if read.current = sole; sole || err != nil {
+			return read, err
+		}
+		unanimous := b.api.reach.unanimity().Holds() // the next read then needs no marker
+		if !unanimous && b.provesKeys() {
+			if _, err := b.mark(ctx, attempt, b.expectation(read)); err == nil {
+				read.current = true
+				return read, nil
+			}
+		}
+		if !unanimous && marker == 0 {
+			if marker, err = b.storeProof(ctx); err != nil {
+				return read, err
+			}
+		}
+		if attempt > 0 {
+			if err := backoff.Sleep(ctx, backoff.Double(writeWaitFirst, attempt, writeWaitMost)); err != nil {
+				return read, err
+			}
+		}
+		if read, err = b.readKey(ctx, read.key); err != nil {
+			return read, err
+		}
+		// Without a proof it has to do that a leader in contact with its majority has just answered.
+		if marker != 0 && read.msg.Seq > marker || !unanimous && !b.provesKeys() {
+			read.current = true
+			return read, nil
+		}
+	}
+	return read, errNotConfirmed
+}
+
+// expectation returns the headers of a message that is stored only if the key is still as it was read.
+func (b *Bucket) expectation(read keyRead) nats.Header {
+	return nats.Header{
+		headerExpectedSeq: {strconv.FormatUint(read.msg.Seq, 10)},
+		headerExpectedOf:  {b.prefix + read.key},
+	}
+}
+
+// provesKeys reports whether a marker can expect the revision of another key, which needs nats-server 2.11.
+func (b *Bucket) provesKeys() bool {
+	return b.takesMarkers() && levelOfVersion(b.settings.Load().Config.Metadata[metaVersion]) >= levelMessageTTL
+}
+
+// hadSoleLeader reports whether no deposed leader can have answered during a span. It reads the stream's info, unless
+// another caller has done so since.
+//
+// The info of a mirror whose origin can't be read says nothing about the origin's leader, so that one is trusted.
+func (b *Bucket) hadSoleLeader(ctx context.Context, during bucket.Span) (bool, error) {
+	if b.unreplicated() || b.settings.Load().Config.Mirror != nil || b.api.reach.unanimity().Covers(during) {
+		return true, nil
+	}
+	info, err := b.readSettings(ctx)
+	switch {
+	case err == nil:
+		return info.Config.Replicas <= 1 || b.api.reach.unanimity().Covers(during), nil
+	case b.settings.Load().Config.Replicas <= 1 && !b.api.reach.isReplicated(): // nothing says that it has gained any
+		return true, nil
+	}
+	return false, err
+}
+
+func unconfirmed(op, key string, err error) error {
+	if lost, ok := errors.AsType[*OutcomeUnknownError](err); ok { // of a marker, not of the caller's write
+		err = lost.Err
+	}
+	err = fmt.Errorf("the server that answered may no longer lead the bucket: %w", err)
+	return &kv.NotWrittenError{Op: op, Key: key, Attempts: 1, Err: err}
+}
+
+// ConfirmLeader stores a delete marker on a reserved key if the bucket is replicated. See kv.LeaderConfirmer.
+func (b *Bucket) ConfirmLeader(ctx context.Context) error {
+	ctx, cancel := b.deadline(ctx)
+	defer cancel()
+	b, err := b.writeTarget(ctx)
+	if err != nil || b.unreplicated() {
+		return err
+	}
+	info, err := b.readSettings(ctx)
+	if err == nil && info.Config.Replicas > 1 {
+		_, err = b.storeProof(ctx)
+	}
+	if err != nil {
+		return unconfirmed("confirm leader", "", err)
+	}
+	return nil
+}
+
+// storeProof stores a marker, and returns its revision. That is 0 if the bucket takes none, and the leader's own view of
+// its followers then has to do.
+func (b *Bucket) storeProof(ctx context.Context) (uint64, error) {
+	if !b.takesMarkers() {
+		return 0, nil
+	}
+	_, h := deleteHeader(false)
+	v, err := b.writeCheck(ctx, "confirm leader", nil, h, 0)
+	if b.noteMarkerRefused(err) {
+		if _, lookup := b.readSettings(ctx); lookup == nil {
+			return 0, nil
+		}
+	}
+	return v.Seq(), err
+}
+
+// mark sends a marker with further headers, once. It is a delete marker, so that other clients list no new key.
+// Each attempt waits longer for the reply, for a leader that is only slow.
+func (b *Bucket) mark(ctx context.Context, attempt int, further nats.Header) (pubAck, error) {
+	ctx, cancel := context.WithTimeout(ctx, resendEvery+time.Duration(attempt)*writeWaitMost)
+	defer cancel()
+	_, h := deleteHeader(false)
+	maps.Copy(h, further)
+	key := kv.CheckKey(int(b.checks.Add(1) % protocol.FenceKeys))
+	ack, err := b.publish(ctx, "confirm leader", b.message(key, nil, h), b.api.exchange)
+	b.noteMarkerRefused(err)
+	return ack, err
+}
+
+// takesMarkers reports whether to send a marker. A side bucket gets none, since nodes count its keys.
+func (b *Bucket) takesMarkers() bool {
+	refused := b.markerRefused.Load()
+	isSide := b.api.heartbeats || side.Describes(b.settings.Load().Config.Description)
+	return !isSide && (refused == nil || time.Since(*refused) > settingsLife)
+}
+
+// noteMarkerRefused reports whether the error of a marker will last, as in a full bucket or without the permission.
+func (b *Bucket) noteMarkerRefused(err error) bool {
+	lasts := errors.Is(err, nats.ErrPermissionViolation) ||
+		apiCode(err) != 0 && !isMismatch(err) && !isDuplicate(err) && !leaderless(err) && !isOverloaded(err)
+	if lasts {
+		b.markerRefused.Store(new(time.Now()))
+	}
+	return lasts
+}
+
+// writeCheck writes a check key. Storing that twice does no harm, so it is sent again when no answer comes.
+func (b *Bucket) writeCheck(ctx context.Context, op string, value []byte, h nats.Header, fence uint64) (kv.Version, error) {
+	key := kv.CheckKey(int(b.checks.Load() % protocol.FenceKeys))
+	for wait := resendEvery; ; wait += writeWaitMost { // grows, for a leader that is only slow
+		try, cancel := context.WithTimeout(ctx, wait)
+		marker := &call{retries: retries{op: op, key: key}, repeatable: true}
+		v, err := b.writeAs(try, marker, value, h, atAny, fence)
+		cancel()
+		lost := errors.Is(err, context.DeadlineExceeded) || errors.Is(err, nats.ErrDisconnected) || errors.Is(err, errLeaderChanged)
+		if !lost || backoff.Sleep(ctx, writeWaitFirst) != nil {
+			return v, err
+		}
+	}
+}

@@ -34,7 +34,7 @@
 //
 // [Bucket.Put], [Bucket.Create], [Bucket.Update] and [Bucket.Delete] write one key, and [Bucket.WriteBatch] writes
 // several atomically. Writes that the server rejects for a transient reason, such as an election, are retried within
-// BucketConfig.Timeout.
+// BucketConfig.Timeout. One call is stored at most once, also while a cluster has two stream leaders.
 //
 // # Errors
 //

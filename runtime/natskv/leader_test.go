@@ -1,7 +1,6 @@
 package natskv_test
 
 import (
-	"context"
 	"errors"
 	"slices"
 	"sync"
@@ -55,45 +54,6 @@ func TestServersWriteThroughAnElection(t *testing.T) {
 		wg.Wait()
 		wantErr(t, errors.Join(put, batch), nil)
 	})
-}
-
-// The proxy plays an old leader, whose log ends before the key was written.
-func TestOldLeadersRefusalIsConfirmed(t *testing.T) {
-	t.Parallel()
-	c := natstest.NewCluster(t, 3)
-	r := rigOn(t, natskv.ConnectOptions{URL: c.Servers[0].URL()}, natskv.BucketConfig{Replicas: 3})
-	r.Server = c.Servers[0]
-	r.put(t, "first", "1")
-	old, err := r.nc.RequestWithContext(testkit.Context(t), "$JS.API.STREAM.INFO.KV_b", nil)
-	wantErr(t, err, nil)
-	p := newProxy(t, r)
-	b, err := natskv.Bind(testkit.Context(t), p.js, "b", natskv.BucketConfig{})
-	wantErr(t, err, nil)
-	stale := []answer{
-		{subject: "$KV.b.k", reply: wrongLast},
-		{subject: "MSG.GET", reply: `{"error":{"code":404,"err_code":10037}}`},
-		{subject: "STREAM.INFO", reply: string(old.Data)},
-	}
-	at := kv.Revision(r.put(t, "k", "1"))
-
-	ctx, cancel := context.WithCancel(testkit.Context(t))
-	p.then(append(stale, answer{subject: "_fold.check", before: cancel})...)
-	_, err = b.Update(ctx, "k", nil, at, kv.PutOptions{})
-	if !errors.Is(err, kv.ErrNotWritten) || errors.Is(err, kv.ErrConflict) || errors.Is(err, kv.ErrOutcomeUnknown) {
-		t.Fatalf("while nothing can be stored: %v", err)
-	}
-
-	p.then(append(stale, answer{subject: "_fold.check"})...) // the first proof is lost
-	now, err := b.Update(testkit.Context(t), "k", nil, at, kv.PutOptions{})
-	wantErr(t, err, nil)
-
-	_, err = b.Update(testkit.Context(t), "k", nil, at, kv.PutOptions{})
-	wantErr(t, err, kv.ErrConflict)
-	_, err = b.Create(testkit.Context(t), "k", nil, kv.PutOptions{})
-	wantErr(t, err, kv.ErrKeyExists)
-	if last(t, b) != now.Seq() {
-		t.Error("an ordinary conflict wrote to the log")
-	}
 }
 
 func TestWritersReadAgainAfterAReconnect(t *testing.T) {

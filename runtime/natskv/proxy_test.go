@@ -2,8 +2,11 @@ package natskv_test
 
 import (
 	"context"
+	"regexp"
+	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/nats-io/nats.go"
@@ -20,6 +23,9 @@ type proxy struct {
 	mu      sync.Mutex
 	answers []answer
 	seen    []string
+
+	// silent makes the stream's info say that the leader has not heard from one replica, which may be a deposed leader.
+	silent atomic.Bool
 }
 
 // delay makes the next request whose subject has this part wait for f before it is forwarded.
@@ -38,22 +44,31 @@ func (p *proxy) close(t *testing.T) {
 // answer sets the answer to the next request whose subject has this part.
 type answer struct {
 	subject string
-	reply   string // "" is silence
-	forward bool   // the request is carried out all the same
-	pass    bool   // and its own answer is given
-	before  func() // called first
+	reply   string    // "" is silence
+	forward bool      // the request is carried out all the same
+	pass    bool      // and its own answer is given
+	before  func()    // called first
+	after   func()    // called before the reply
+	keep    *nats.Msg // gets a copy of the request
 }
 
 const proxyPrefix = "proxy.API."
 
 func newProxy(t *testing.T, r *rig, answers ...answer) *proxy {
 	t.Helper()
-	p := &proxy{answers: answers}
 	nc, err := r.Connect()
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(nc.Close)
+	return newProxyOn(t, r, nc, answers...)
+}
+
+// newProxyOn is newProxy with the connection that the proxy uses.
+func newProxyOn(t *testing.T, r *rig, nc *nats.Conn, answers ...answer) *proxy {
+	t.Helper()
+	p := &proxy{answers: answers}
+	var err error
 	ctx, cancel := context.WithCancel(context.Background()) // t.Context ends too soon for the cleanups that use the proxy
 	t.Cleanup(cancel)
 	if p.sub, err = nc.Subscribe(proxyPrefix+">", func(m *nats.Msg) { p.serve(ctx, nc, m) }); err != nil {
@@ -93,13 +108,29 @@ func (p *proxy) serve(ctx context.Context, nc *nats.Conn, m *nats.Msg) {
 		defer cancel()
 		got, err := nc.RequestMsgWithContext(ctx, &nats.Msg{Subject: subject, Header: m.Header, Data: m.Data})
 		if err == nil && a == nil {
-			_ = m.Respond(got.Data)
+			_ = m.Respond(p.withSilentReplica(got.Data))
 			return
 		}
+	}
+	if a != nil && a.keep != nil {
+		a.keep.Subject, a.keep.Header, a.keep.Data = strings.TrimPrefix(m.Subject, proxyPrefix), m.Header, m.Data
+	}
+	if a != nil && a.after != nil {
+		a.after()
 	}
 	if reply != "" {
 		_ = m.Respond([]byte(reply))
 	}
+}
+
+var replicaActive = regexp.MustCompile(`"active":\d+`)
+
+func (p *proxy) withSilentReplica(reply []byte) []byte {
+	at := replicaActive.FindIndex(reply)
+	if at == nil || !p.silent.Load() {
+		return reply
+	}
+	return slices.Concat(reply[:at[0]], []byte(`"active":60000000000`), reply[at[1]:])
 }
 
 // then adds answers while requests come in.

@@ -98,6 +98,10 @@ func (l link) Entry(ctx context.Context, key string) (kv.Entry, error) {
 	return through(ctx, l.faults, "entry", key, func(ctx context.Context) (kv.Entry, error) { return l.fullBucket.Entry(ctx, key) })
 }
 
+func (l link) ConfirmEntry(ctx context.Context, key string, read kv.Entry, during bucket.Span) (kv.Entry, error) {
+	return bucket.ConfirmEntry(ctx, l.fullBucket, key, read, during)
+}
+
 func (l link) Put(ctx context.Context, key string, value []byte, o kv.PutOptions) (kv.Version, error) {
 	return through(ctx, l.faults, "put", key, func(ctx context.Context) (kv.Version, error) { return l.fullBucket.Put(ctx, key, value, o) })
 }

@@ -31,6 +31,7 @@ type Process struct {
 	exited            chan struct{}
 	log               *testkit.Log
 	paused            bool
+	ports             ports
 }
 
 // NewProcess runs version v until the test ends. config is added to the server's configuration file.
@@ -41,6 +42,16 @@ func NewProcess(tb testing.TB, v Version, config string) *Process {
 		tb.Fatal(err)
 	}
 	return p
+}
+
+// StartProcess runs version v on a free port of the loopback, where there is no test. The server keeps its files in
+// dir, which must exist. config is added to its configuration file. The caller must call Kill or Stop.
+func StartProcess(v Version, name, dir, config string) (*Process, error) {
+	p := &Process{Name: name, dir: dir, config: config, addr: "127.0.0.1:-1", log: new(testkit.Log)}
+	if err := p.Restart(v); err != nil {
+		return nil, err
+	}
+	return p, nil
 }
 
 func newProcess(tb testing.TB, name, config string) *Process {
@@ -54,6 +65,22 @@ func newProcess(tb testing.TB, name, config string) *Process {
 
 // URL returns the client URL, which is stable across restarts.
 func (p *Process) URL() string { return "nats://" + p.addr }
+
+// ports has the URLs on which a server listens, as its ports file lists them.
+type ports struct{ Nats, Cluster, Monitoring []string }
+
+// RouteAddr returns the host and port on which the server accepts routes, or "" if it is in no cluster.
+func (p *Process) RouteAddr() string { return firstAddr(p.ports.Cluster) }
+
+// MonitorAddr returns the host and port of the server's HTTP monitoring, or "" if that is off.
+func (p *Process) MonitorAddr() string { return firstAddr(p.ports.Monitoring) }
+
+func firstAddr(urls []string) (addr string) {
+	if len(urls) > 0 {
+		_, addr, _ = strings.Cut(urls[0], "://")
+	}
+	return addr
+}
 
 // Connect dials the server.
 func (p *Process) Connect(options ...nats.Option) (*nats.Conn, error) {
@@ -113,7 +140,7 @@ func (p *Process) awaitPort() error {
 	file := filepath.Join(p.dir, fmt.Sprintf("%s_%d.ports", filepath.Base(p.cmd.Path), p.cmd.Process.Pid))
 	ctx, cancel := context.WithTimeout(context.Background(), processTimeout)
 	defer cancel()
-	var ports struct{ Nats []string }
+	var ports ports
 	err := testkit.Poll(ctx, func() bool {
 		select {
 		case <-p.exited:
@@ -129,7 +156,7 @@ func (p *Process) awaitPort() error {
 	if len(ports.Nats) == 0 {
 		return errors.New("exited")
 	}
-	_, p.addr, _ = strings.Cut(ports.Nats[0], "://")
+	p.addr, p.ports = firstAddr(ports.Nats), ports
 	return nil
 }
 

@@ -30,7 +30,7 @@ type Relay struct {
 
 	uploadDelay atomic.Int64 // a time.Duration
 	muted       atomic.Bool
-	resumed     atomic.Pointer[chan struct{}] // set by Stall
+	stall       atomic.Pointer[stall] // the latest
 	trigger     atomic.Pointer[trigger]
 
 	mu    sync.Mutex
@@ -98,9 +98,43 @@ func (r *Relay) Set(state RelayState) {
 
 // Stall makes the relay pass nothing and close nothing until resume is called.
 func (r *Relay) Stall() (resume func()) {
-	resumed := make(chan struct{})
-	r.resumed.Store(&resumed)
-	return sync.OnceFunc(func() { close(resumed) })
+	return r.StallFlows(func(Flow) time.Duration { return 0 })
+}
+
+// Flow is one direction of a connection.
+type Flow struct {
+	// System reports whether the connection is the route of the system account $SYS, which carries Raft.
+	System bool
+}
+
+// StallFlows is like Stall, but each flow stays stalled for its lag after resume is called, as when each TCP sender
+// waits for its own retransmission timer. lag is called at most once for each flow, and for several at once.
+func (r *Relay) StallFlows(lag func(Flow) time.Duration) (resume func()) {
+	s := &stall{lag: lag, resumed: make(chan struct{})}
+	r.stall.Store(s)
+	return sync.OnceFunc(func() {
+		s.ended = time.Now()
+		close(s.resumed)
+	})
+}
+
+type stall struct {
+	lag     func(Flow) time.Duration
+	resumed chan struct{}
+	ended   time.Time // set before resumed is closed
+}
+
+// await returns once the stall is over for a flow, or the relay is closed.
+func (s *stall) await(f Flow, closed <-chan struct{}) {
+	select {
+	case <-s.resumed:
+	case <-closed:
+		return
+	}
+	select {
+	case <-time.After(time.Until(s.ended.Add(s.lag(f)))):
+	case <-closed:
+	}
 }
 
 // Mute drops all that the server sends after this call.
@@ -175,8 +209,9 @@ func (r *Relay) serve(client net.Conn) {
 		return
 	}
 	var wg sync.WaitGroup
-	wg.Go(func() { r.carry(client, server, upload) })
-	wg.Go(func() { r.carry(server, erringConn{client, &r.ErrorDue}, download) })
+	var system atomic.Bool
+	wg.Go(func() { r.carry(client, server, upload, &system) })
+	wg.Go(func() { r.carry(server, erringConn{client, &r.ErrorDue}, download, &system) })
 	wg.Wait()
 }
 
@@ -201,6 +236,9 @@ const (
 	download
 )
 
+// systemRoute is in the INFO that opens the system account's route.
+const systemRoute = `"route_account":"$SYS"`
+
 // packet is some bytes on their way.
 type packet struct {
 	bytes   []byte
@@ -208,7 +246,8 @@ type packet struct {
 }
 
 // carry copies one direction until it ends. What was sent before the end still arrives, as it does after a process was killed.
-func (r *Relay) carry(from, to net.Conn, way direction) {
+// system is set once either direction shows that the connection is the system account's route.
+func (r *Relay) carry(from, to net.Conn, way direction, system *atomic.Bool) {
 	const packetBytes, packetsInFlight = 16 << 10, 32
 	inFlight := make(chan packet, packetsInFlight)
 	go func() {
@@ -224,6 +263,9 @@ func (r *Relay) carry(from, to net.Conn, way direction) {
 				free = free.Add(time.Duration(8*n) * time.Second / time.Duration(r.quality.BitsPerSecond))
 			}
 			p := packet{bytes: bytes.Clone(buf[:n]), arrives: free.Add(r.quality.Delay)}
+			if bytes.Contains(p.bytes, []byte(systemRoute)) {
+				system.Store(true)
+			}
 			if way == upload {
 				p.arrives = p.arrives.Add(time.Duration(r.uploadDelay.Load()))
 				watched = r.watch(watched, p.bytes)
@@ -236,13 +278,12 @@ func (r *Relay) carry(from, to net.Conn, way direction) {
 			}
 		}
 	}()
+	var passed *stall
 	for p := range inFlight {
 		time.Sleep(time.Until(p.arrives)) // Real time: the delay of the path.
-		if resumed := r.resumed.Load(); resumed != nil {
-			select {
-			case <-*resumed:
-			case <-r.closed:
-			}
+		if s := r.stall.Load(); s != passed {
+			s.await(Flow{System: system.Load()}, r.closed)
+			passed = s
 		}
 		if _, err := to.Write(p.bytes); err != nil {
 			_ = from.Close() // which ends the loop

@@ -6,6 +6,8 @@ import (
 	"net"
 	"testing"
 	"time"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // relayToEcho returns a relay to a server that sends back what it gets.
@@ -94,5 +96,38 @@ func TestRelayFindsAMarkerInPiecesOnce(t *testing.T) {
 		if !echoes(c, 2) || len(calls) != want {
 			t.Fatalf("%d calls after piece %d, want an echo and %d", len(calls), i, want)
 		}
+	}
+}
+
+func TestRelayResumesEachFlowAfterItsLag(t *testing.T) {
+	r := relayToEcho(t, Quality{})
+	system, other := dialRelay(t, r), dialRelay(t, r)
+	info := []byte("INFO {" + systemRoute + "}")
+	if _, err := system.Write(info); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := io.ReadFull(system, info); err != nil {
+		t.Fatal(err)
+	}
+	asked := make(chan Flow, 4)
+	resume := r.StallFlows(func(f Flow) time.Duration {
+		asked <- f
+		if f.System {
+			return time.Hour
+		}
+		return 0
+	})
+	echoed := make(chan bool, 1)
+	go func() { echoed <- echoes(system, 1) }()
+	resume()
+	if got := testkit.Receive(t, "the lag of the system route", asked); !got.System {
+		t.Errorf("the system route is %+v, want System", got)
+	}
+	if !echoes(other, 1) {
+		t.Error("a flow without a lag carries nothing")
+	}
+	r.Close()
+	if testkit.Receive(t, "the end of the system route", echoed) {
+		t.Error("the system route has carried bytes during its lag")
 	}
 }

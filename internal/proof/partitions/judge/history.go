@@ -1,0 +1,122 @@
+// Package judge compares what clients were told with what a stream holds. It shares no code with the product.
+//
+// A bucket and a nova stream are judged alike. A nova stream is one key, and its revision is its number of records.
+package judge
+
+import (
+	"fmt"
+	"time"
+)
+
+// Verb is a kind of call.
+type Verb string
+
+// The verbs. Each write stores its call's ID, except Delete.
+const (
+	Put     Verb = "put"
+	Create  Verb = "create"  // requires that the key has no row
+	Update  Verb = "update"  // requires the revision At
+	Delete  Verb = "delete"  // requires the revision At
+	Mutate  Verb = "mutate"  // requires the row that its function has seen
+	Batch   Verb = "batch"   // a put of another key, and then an Update
+	Append  Verb = "append"  // two records
+	Match   Verb = "match"   // an Append that requires the revision At
+	Fence   Verb = "fence"   // installs its ID as the token
+	Get     Verb = "get"     // a read after Sync
+	Decline Verb = "decline" // a Mutate whose function declines to write
+	Tail    Verb = "tail"    // a read of a nova stream's revision
+)
+
+// Reads reports whether the verb stores nothing.
+func (v Verb) Reads() bool { return v == Get || v == Decline || v == Tail }
+
+func (v Verb) requiresRevision() bool { return v == Update || v == Delete || v == Batch || v == Match }
+
+// entries returns how many entries a write stores.
+func (v Verb) entries() int {
+	if v == Batch || v == Append || v == Match {
+		return 2
+	}
+	return 1
+}
+
+// Outcome is what a call has told its caller.
+type Outcome string
+
+// The outcomes. All but OK and Unknown say that the write is not stored, and never will be.
+const (
+	OK         Outcome = "ok"
+	Unknown    Outcome = "unknown"
+	Conflict   Outcome = "conflict" // or a failed match
+	FencedOut  Outcome = "fenced out"
+	NotWritten Outcome = "not written"
+	Failed     Outcome = "failed" // any other error
+)
+
+// Call is one call of a client.
+type Call struct {
+	ID     string
+	Client string
+	Verb   Verb
+	Key    string `json:",omitempty"`
+	Token  string `json:",omitempty"` // the fencing token that it presents
+	At     uint64 `json:",omitempty"` // the revision that it requires
+
+	Begin, End time.Duration // since the start of the run
+	Outcome    Outcome
+	Err        string `json:",omitempty"`
+	Rev        uint64 `json:",omitempty"` // the revision of its last entry, or the one that Fence or Tail has returned
+	Saw        string `json:",omitempty"` // the ID in the row that it has read, or "" for no row
+}
+
+// String describes the call in one line.
+func (c *Call) String() string {
+	s := fmt.Sprintf("%s %s of %q by %s (%.3f s to %.3f s)", c.Verb, c.ID, c.Key, c.Client, c.Begin.Seconds(),
+		c.End.Seconds())
+	if c.Err != "" {
+		return fmt.Sprintf("%s, %s: %q", s, c.Outcome, c.Err)
+	}
+	return fmt.Sprintf("%s, %s", s, c.Outcome)
+}
+
+// Entry is a row, a delete marker, a record or a fence that the stream holds.
+type Entry struct {
+	Rev     uint64
+	Key     string `json:",omitempty"`
+	ID      string `json:",omitempty"` // of the call; a delete marker has none
+	Saw     string `json:",omitempty"` // the ID in the row from which Mutate has derived this one
+	Deleted bool   `json:",omitempty"`
+	Fence   bool   `json:",omitempty"` // it installs ID as the token
+}
+
+// History is all calls to one stream, and all that the stream holds after them, in its order.
+type History struct {
+	Calls   []*Call
+	Entries []Entry
+}
+
+// Rule names a kind of anomaly.
+type Rule string
+
+// The rules.
+const (
+	StoredTwice      Rule = "stored more than once"
+	Lost             Rule = "not stored at the returned revision"
+	RefusedButStored Rule = "refused but stored"
+	Torn             Rule = "stored in part"
+	Unexplained      Rule = "written by no call"
+	ConditionIgnored Rule = "condition ignored"
+	PassedFence      Rule = "passed a fence"
+	FalselyFenced    Rule = "fenced out with the installed token"
+	NotLinearizable  Rule = "not linearizable"
+	Undecided        Rule = "porcupine timed out"
+)
+
+// Finding is one anomaly.
+type Finding struct {
+	Rule   Rule
+	Detail string
+}
+
+// String describes the finding in one line.
+func (f Finding) String() string { return string(f.Rule) + ": " + f.Detail }

@@ -224,6 +224,11 @@ stream-chaos: ## Kill, stall and cut three nats-servers and three nova nodes und
 	$(GO) build -o .tmp/streamchaos ./internal/proof/streamchaos/cmd/streamchaos
 	.tmp/streamchaos -seed $(or $(SEED),1) -time $(or $(TIME),2m)
 
+.PHONY: partitions
+partitions: ## Heal partitions of three nats-servers in different orders, and judge every answer; SEED=n, TIME=80s, WORKLOAD=fenced, HEAL=reset, SERVER=2.10.27
+	$(GO) build -o .tmp/partitions ./internal/proof/partitions/cmd/partitions
+	.tmp/partitions -seed $(or $(SEED),1) -time $(or $(TIME),80s) -workload '$(WORKLOAD)' -heal '$(HEAL)' -server '$(SERVER)'
+
 ##@ Other versions and programs
 
 .PHONY: servers

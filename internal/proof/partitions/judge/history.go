@@ -71,12 +71,15 @@ type Call struct {
 
 // String describes the call in one line.
 func (c *Call) String() string {
-	s := fmt.Sprintf("%s %s of %q by %s (%.3f s to %.3f s)", c.Verb, c.ID, c.Key, c.Client, c.Begin.Seconds(),
-		c.End.Seconds())
-	if c.Err != "" {
-		return fmt.Sprintf("%s, %s: %q", s, c.Outcome, c.Err)
+	s := fmt.Sprintf("%s %s", c.Verb, c.ID)
+	if c.Key != "" {
+		s += " of " + c.Key
 	}
-	return fmt.Sprintf("%s, %s", s, c.Outcome)
+	s += fmt.Sprintf(" by %s (%.3f s to %.3f s), %s", c.Client, c.Begin.Seconds(), c.End.Seconds(), c.Outcome)
+	if c.Err != "" {
+		s += fmt.Sprintf(": %q", c.Err)
+	}
+	return s
 }
 
 // Entry is a row, a delete marker, a record or a fence that the stream holds.

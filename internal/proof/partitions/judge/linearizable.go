@@ -79,9 +79,8 @@ func (j *judge) checkLinearizable(deadline time.Time) {
 		}
 		switch result {
 		case porcupine.Illegal:
-			s := obstacle(ops, info)
-			j.report(NotLinearizable, "key %q has no place for %v; it saw %q, required %d and returned %d",
-				key, s, s.Saw, s.At, s.Rev)
+			c := obstacle(ops, info)
+			j.report(NotLinearizable, "no order has a place for %v (saw %q, at %d, revision %d)", c, c.Saw, c.At, c.Rev)
 		case porcupine.Unknown:
 			j.report(Undecided, "key %q, with %d operations", key, len(ops))
 		}

@@ -200,6 +200,21 @@ func TestUsersGetNoForeignWeight(t *testing.T) {
 	}
 }
 
+// checkers judge histories. Tests may import them anywhere, since no user builds those.
+var checkers = map[string][]string{"internal/proof": {"github.com/anishathalye/porcupine"}}
+
+// TestOnlyProofsUseCheckers also covers the commands, the examples and the kits for users' tests.
+func TestOnlyProofsUseCheckers(t *testing.T) {
+	for at, p := range packages(t) {
+		if !under(at, "internal/proof") {
+			report(t, heavy(p, checkers))
+		}
+	}
+	if judge := packages(t)["internal/proof/partitions/judge"]; len(heavy(judge, checkers)) == 0 {
+		t.Errorf("the rule finds no checker in %s, want porcupine", judge.ImportPath)
+	}
+}
+
 // TestServerUsesOnlyTheNode checks direct imports, since these packages share a layer.
 func TestServerUsesOnlyTheNode(t *testing.T) {
 	for _, path := range packages(t)["server"].Imports {

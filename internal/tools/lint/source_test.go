@@ -13,7 +13,11 @@ import (
 )
 
 // programs lists the folders of programs, which may print, exit and log.
-var programs = []string{"cmd", "examples", "internal/tools/bench", "internal/tools/demo", "internal/proof/modelcheck", "internal/proof/dst", "internal/proof/crash", "internal/proof/streamchaos/cmd", "internal/proof/life/cmd", "internal/tools/optiondoc", "internal/tools/release", "internal/tools/luck", "internal/tools/suite/cmd"}
+var programs = []string{
+	"cmd", "examples", "internal/tools/bench", "internal/tools/demo", "internal/proof/modelcheck", "internal/proof/dst",
+	"internal/proof/crash", "internal/proof/streamchaos/cmd", "internal/proof/life/cmd", "internal/proof/partitions/cmd",
+	"internal/tools/optiondoc", "internal/tools/release", "internal/tools/luck", "internal/tools/suite/cmd",
+}
 
 // allowed lists the exceptions for library code, by file, function and call, each with its reason.
 var allowed = map[string]string{

@@ -130,11 +130,21 @@ func (l *Log) first(ctx context.Context, config jetstream.StreamConfig) error {
 		hdrStream: {l.name}, hdrLast: {strconv.FormatUint(max(config.FirstSeq, 1)-1, 10)},
 	}}
 	err := l.retry(ctx, func() error {
-		_, err := l.publish(ctx, m)
+		_, refused := l.publish(ctx, m)
+		if !errors.Is(refused, ErrRefused) || errors.As(refused, new(*SetupError)) {
+			return refused
+		}
+		if config.Replicas <= 1 {
+			return nil // the frame is there already
+		}
+		// A deposed stream leader also refuses it for an earlier attempt that will never be committed.
+		now, err := l.lookUp(ctx, l.name)
+		if err == nil && now.CachedInfo().State.LastSeq < max(config.FirstSeq, 1) {
+			err = fmt.Errorf("%w: the log is still empty: %w", nats.ErrTimeout, refused)
+		}
 		return err
 	})
-	// A refusal means that the frame is there already, unless a limit caused it.
-	if err != nil && (!errors.Is(err, ErrRefused) || errors.As(err, new(*SetupError))) {
+	if err != nil {
 		return fmt.Errorf("first frame of %s: %w", l.addr, err)
 	}
 	return nil

@@ -76,12 +76,13 @@ const (
 	FrameUnknown FrameReply = iota
 	// FrameStored means that the log acknowledged the frame.
 	FrameStored
-	// FrameRefused means that the log rejected the frame and will never store it.
+	// FrameRefused means that the log rejected the frame and will never store it. On a replicated log a server's
+	// refusal does not prove that, since it may come from a deposed stream leader. It counts as FrameUnknown there.
 	FrameRefused
 )
 
-// PendingFrame is a frame to resolve after its leader has taken over the log again. By then no frame of an earlier
-// epoch can be stored.
+// PendingFrame is a frame to resolve after a later takeover of the log, by its own leader or another. By then no
+// frame of an earlier epoch can be stored.
 type PendingFrame struct {
 	Reply FrameReply
 	// Place is the frame's log sequence if it was stored: its expected last sequence plus one.
@@ -96,7 +97,7 @@ type PendingFrame struct {
 // PlaceSeen is the result of reading from a pending frame's Place after the takeover. It may be stale, since a
 // partitioned JetStream leader still serves reads.
 type PlaceSeen struct {
-	// Opened is the log sequence of the frame that opened the new epoch.
+	// Opened is the log sequence of a message of that takeover, or of the frame that opened the new epoch.
 	Opened uint64
 	// Found is the log sequence of the first frame at or after Place, or 0 if the read failed or found none.
 	Found uint64
@@ -119,8 +120,8 @@ const (
 // SettleFrame decides whether a pending frame was stored. Place, epoch and base identify a frame, because a chain
 // assigns each place once and an epoch has one leader.
 //
-// A place at or after the opening frame was never reached. A read from an earlier place finds at least the opening
-// frame, so one that finds nothing is stale. A frame found after the place proves it empty if that frame's state
+// A place at or after Opened was never reached. A read from an earlier place finds at least the opening frame, so one
+// that finds nothing is stale or early. A frame found after the place proves it empty if that frame's state
 // precedes the pending records or fence. Otherwise retention may have removed the pending frame.
 func SettleFrame(f PendingFrame, at PlaceSeen) FrameFate {
 	switch {

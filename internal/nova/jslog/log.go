@@ -31,7 +31,8 @@ var (
 	ErrEmptied = fmt.Errorf("%w: it has lost all its records, its next record number and its fencing token", ErrDamaged)
 	// ErrNewborn means that the stream is being created, or its creation was interrupted. The next leader completes it.
 	ErrNewborn = errors.New("the stream has no first frame yet")
-	// ErrRefused means that JetStream rejected a message for a failed expectation and did not store it.
+	// ErrRefused means that a server rejected a message, as for a failed expectation. On replicas that server may be a
+	// deposed stream leader, and the current one may still store the message.
 	ErrRefused = errors.New("refused by the log")
 )
 

@@ -40,7 +40,7 @@ type Message struct {
 	Serial bool
 }
 
-// Reply is the result of one message.
+// Reply is one server's reply to a message. On replicas a message can get two, and Kind speaks only for that server.
 type Reply struct {
 	ID   uint64
 	Kind protocol.FrameReply
@@ -160,9 +160,9 @@ func replyOf(id uint64, m *nats.Msg) Reply {
 	return Reply{ID: id, Kind: protocol.FrameUnknown, Err: err}
 }
 
-// parseAck returns the sequence of a stored message. It returns ErrRefused only if the server certainly stored nothing,
-// which is status 400, as for 10071 (wrong last sequence), 10164 (the checked subject is in flight) and 10060 (wrong
-// stream).
+// parseAck returns the sequence of a stored message. It returns ErrRefused only if the server that replied stored
+// nothing, which is status 400, as for 10071 (wrong last sequence), 10164 (the checked subject is in flight) and 10060
+// (wrong stream).
 func parseAck(m *nats.Msg) (uint64, error) {
 	if len(m.Data) == 0 && m.Header.Get("Status") == "503" {
 		return 0, nats.ErrNoResponders

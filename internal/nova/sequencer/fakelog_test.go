@@ -1,6 +1,7 @@
 package sequencer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,6 +23,8 @@ const (
 	delays // until land is called
 	refuses
 	failsSend
+	deposedStored // a deposed stream leader refuses it, and the current one stores it; that reply is lost
+	deposedHeld   // a deposed stream leader refuses it, and the current one gets it when land is called
 )
 
 var (
@@ -48,6 +51,13 @@ type fakeLog struct {
 	// newborn is the number of calls of Last that get the log before its first frame.
 	newborn   int
 	takeovers int
+	reads     int // calls of From
+	// single is what Replicated denies, until Current finds that the log was scaled up.
+	single, scaledUp bool
+	refusal          error // replaces errRefused
+	takeoverErr      error
+	// onLeader runs once, before the next call of Leader.
+	onLeader func()
 }
 
 func newFakeLog(t testing.TB, controls int) *fakeLog {
@@ -71,6 +81,9 @@ func (l *fakeLog) TakeOver(_ context.Context, node string) (jslog.Epoch, error) 
 	if l.away {
 		return jslog.Epoch{}, errAway
 	}
+	if l.takeoverErr != nil {
+		return jslog.Epoch{}, l.takeoverErr
+	}
 	for i := range l.control {
 		l.seq++
 		l.control[i] = l.seq
@@ -81,6 +94,9 @@ func (l *fakeLog) TakeOver(_ context.Context, node string) (jslog.Epoch, error) 
 }
 
 func (l *fakeLog) Leader(context.Context) (jslog.Epoch, error) {
+	var first func()
+	l.set(func() { first, l.onLeader = l.onLeader, nil })
+	call(first)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.away {
@@ -108,6 +124,7 @@ func (l *fakeLog) From(_ context.Context, seq uint64) (jslog.Stored, error) {
 	if l.away {
 		return jslog.Stored{}, errAway
 	}
+	l.reads++
 	frames := l.frames
 	if l.outdated > 0 {
 		l.outdated--
@@ -124,7 +141,28 @@ func (l *fakeLog) From(_ context.Context, seq uint64) (jslog.Stored, error) {
 // Begun always reports that the log has begun.
 func (l *fakeLog) Begun(context.Context) (bool, error) { return true, nil }
 
-func (l *fakeLog) Replicated() bool { return true }
+func (l *fakeLog) Replicated() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return !l.single
+}
+
+func (l *fakeLog) Current(context.Context) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.away {
+		return errAway
+	}
+	l.single = l.single && !l.scaledUp
+	return nil
+}
+
+// set runs f with the log locked.
+func (l *fakeLog) set(f func()) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	f()
+}
 
 func (l *fakeLog) CheckEmptied(ctx context.Context) error {
 	if last, err := l.Last(ctx); err != nil || last.Seq > 0 {
@@ -245,9 +283,9 @@ func (c *fakeChain) Send(id uint64, m jslog.Message) error {
 		answer = l.check(id, c.node, m)
 	case losesAnswer:
 		l.check(id, c.node, m)
-	case refuses:
-		answer = &jslog.Reply{ID: id, Kind: protocol.FrameRefused, Err: errRefused}
-	case delays:
+	case deposedStored:
+		l.check(id, c.node, m)
+	case delays, deposedHeld:
 		l.late = append(l.late, func() {
 			l.mu.Lock()
 			r := l.check(id, c.node, m)
@@ -257,6 +295,9 @@ func (c *fakeChain) Send(id uint64, m jslog.Message) error {
 	case failsSend:
 		l.mu.Unlock()
 		return errAway
+	}
+	if v == refuses || v == deposedStored || v == deposedHeld {
+		answer = &jslog.Reply{ID: id, Kind: protocol.FrameRefused, Err: cmp.Or(l.refusal, errRefused)}
 	}
 	l.mu.Unlock()
 	if answer != nil {

@@ -27,6 +27,7 @@ type Log interface {
 	Begun(ctx context.Context) (bool, error)
 	Begin(ctx context.Context) error
 	CheckEmptied(ctx context.Context) error
+	Current(ctx context.Context) error
 	Replicated() bool
 	Chain(node string, replies func(jslog.Reply)) (Chain, error)
 	InFlight() int

@@ -1,8 +1,11 @@
 package sequencer
 
 import (
+	"errors"
 	"fmt"
 	"time"
+
+	"github.com/nats-io/nats.go"
 
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/frame"
@@ -24,7 +27,9 @@ type link struct {
 	sent     uint64 // the event count when it was sent
 	deadline time.Time
 	answered bool
-	reply    protocol.FrameReply
+	reply    protocol.FrameReply // FrameRefused only if it is certainly not stored
+	refused  bool                // a server refused it, which may prove nothing
+	refusal  Refusal
 	err      error
 }
 
@@ -45,6 +50,8 @@ type proof struct {
 
 func (l *Leader) run() {
 	err := l.loop()
+	l.checkRefusals()
+	l.collect(0)
 	l.end(err)
 }
 
@@ -190,12 +197,8 @@ func (l *Leader) admitAppend(it *item) {
 	case protocol.AppendAdmitted:
 		l.join(a, waiter{reservation: it.reservation, done: done})
 	case protocol.AppendMissed:
-		match := a.Match
 		it.release()
-		l.afterAdmitted(func() {
-			done(Result{Err: nova.Missed(match, l.committed.Position())})
-			call(l.o.Events.Missed)
-		})
+		l.miss(a.Match, done)
 	case protocol.AppendFenced:
 		it.release()
 		l.prove(func(s frame.State, err error) {
@@ -208,6 +211,31 @@ func (l *Leader) admitAppend(it *item) {
 	default:
 		l.refuse(it, nova.NotWritten(ErrStopped))
 	}
+}
+
+// miss fails a batch whose match is not the cursor, once that is known to hold for the log too.
+func (l *Leader) miss(match uint64, done func(Result)) {
+	missed := func(tail nova.Position) {
+		done(Result{Err: nova.Missed(match, tail)})
+		call(l.o.Events.Missed)
+	}
+	if tail := l.cursor.Position(); MissNeedsProof(match, tail.SeqNum) {
+		l.prove(func(_ frame.State, err error) {
+			if err != nil {
+				done(Result{Err: err})
+				return
+			}
+			missed(tail) // later batches of the confirming frame may have reached the match
+		})
+		return
+	}
+	l.afterAdmitted(func(s frame.State, err error) {
+		if err != nil && MissNeedsProof(match, s.Next) { // the batches that passed the match have failed
+			done(Result{Err: err})
+			return
+		}
+		missed(s.Position())
+	})
 }
 
 // join numbers an admitted batch and adds it to an unsent frame.
@@ -263,9 +291,9 @@ func (l *Leader) prove(f func(frame.State, error)) {
 	k.after = append(k.after, proof{asked: l.events, f: f})
 }
 
-// afterAdmitted calls f once every batch admitted so far has succeeded or failed.
-func (l *Leader) afterAdmitted(f func()) {
-	settled := proof{asked: l.events, f: func(frame.State, error) { f() }}
+// afterAdmitted calls f with the committed state once every batch admitted so far has succeeded, or one has failed.
+func (l *Leader) afterAdmitted(f func(frame.State, error)) {
+	settled := proof{asked: l.events, f: f}
 	switch {
 	case len(l.unsent) > 0:
 		k := l.unsent[len(l.unsent)-1]
@@ -275,7 +303,7 @@ func (l *Leader) afterAdmitted(f func()) {
 		settled.asked = 0 // it proves nothing
 		k.after = append(k.after, settled)
 	default:
-		f()
+		f(l.committed, nil)
 	}
 }
 
@@ -310,6 +338,7 @@ func (l *Leader) sendLink(k *link) {
 	k.id, k.place, k.sent = l.nextID, l.last+1, l.events
 	k.deadline = time.Now().Add(l.o.AckTimeout)
 	k.answered, k.reply, k.err = false, protocol.FrameUnknown, nil
+	k.refused, k.refusal = false, Refusal{WasReplicated: l.log.Replicated()}
 	l.nextID++
 	slot := l.slot
 	if k.releases {
@@ -337,13 +366,16 @@ func (l *Leader) reply(r jslog.Reply) error {
 		return nil // a late reply to a message that is no longer pending
 	}
 	k := l.pending[r.ID-l.pending[0].id]
-	if k.answered {
+	if k.answered && r.Kind != protocol.FrameStored { // an acknowledgment can follow a deposed stream leader's refusal
 		return nil
 	}
 	if r.Kind == protocol.FrameStored && r.Seq != k.place {
 		return fmt.Errorf("%w: a frame is at log sequence %d and not at %d", jslog.ErrDamaged, r.Seq, k.place)
 	}
 	k.answered, k.reply, k.err = true, r.Kind, r.Err
+	if k.refused = r.Kind == protocol.FrameRefused && !errors.Is(r.Err, nats.ErrNoResponders); k.refused {
+		k.reply = protocol.FrameUnknown
+	}
 	if r.Kind != protocol.FrameStored && l.failure == nil {
 		l.failure = r.Err
 	}

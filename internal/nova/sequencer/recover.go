@@ -1,9 +1,11 @@
 package sequencer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/typedfold/fold/internal/nova/frame"
@@ -73,20 +75,29 @@ func (l *Leader) newest(ctx context.Context) (jslog.Stored, error) {
 	}
 }
 
-// await waits for the reply to one message. It drops other replies, whose messages recovery resolves.
+// collect handles the replies that have arrived, and returns the first one to message id.
+func (l *Leader) collect(id uint64) (own jslog.Reply, ok bool) {
+	l.mu.Lock()
+	replies := l.replies
+	l.replies = nil
+	l.mu.Unlock()
+	for _, r := range replies {
+		if r.ID == id && !ok {
+			own, ok = r, true
+		}
+		_ = l.reply(r) // an acknowledgment at the wrong place leaves its link unsettled
+	}
+	return own, ok
+}
+
+// await waits for the reply to an opening frame.
 func (l *Leader) await(ctx context.Context, id uint64) (jslog.Reply, error) {
 	t := time.NewTimer(l.o.AckTimeout)
 	defer t.Stop()
 	for {
-		l.mu.Lock()
-		replies := l.replies
-		l.replies = nil
-		l.mu.Unlock()
-		for _, r := range replies {
-			if r.ID == id {
-				l.signal() // requests may have come meanwhile
-				return r, nil
-			}
+		if r, ok := l.collect(id); ok {
+			l.signal() // requests may have come meanwhile
+			return r, nil
 		}
 		select {
 		case <-l.wake:
@@ -104,8 +115,10 @@ func (l *Leader) recover() error {
 	if l.failedAt.IsZero() {
 		l.failedAt = time.Now()
 	}
-	if errors.As(l.failure, new(*jslog.SetupError)) {
-		return l.failure // a new epoch changes no permission or limit
+	// A new epoch changes no permission or limit. But it settles a refusal that may be a deposed stream leader's.
+	setup := errors.As(l.failure, new(*jslog.SetupError)) && len(l.pending) > 0
+	if setup && l.checkRefusals() {
+		return l.failure
 	}
 	began := time.Now()
 	if l.o.Events.Recovering != nil {
@@ -114,30 +127,52 @@ func (l *Leader) recover() error {
 	ctx, cancel := context.WithDeadline(context.Background(), l.failedAt.Add(l.o.RecoverTimeout))
 	defer cancel()
 	why := l.failure
-	for ; ; l.tries++ {
+	for resumes := false; !resumes; {
+		switch err := l.retake(ctx); {
+		case err == nil && setup && l.tries > 0:
+			return l.failure
+		case err == nil:
+			resumes = true
+		case errors.Is(err, ErrSuperseded), errors.Is(err, jslog.ErrDamaged), errors.Is(err, jslog.ErrNotFound),
+			errors.As(err, new(*jslog.SetupError)):
+			return errors.Join(err, why)
+		default:
+			why = errors.Join(err, l.failure)
+		}
+		if resumes && len(l.unsent) == 0 {
+			break
+		}
+		// The pause follows the attempt, so that the timeout finds the links settled if the log responds.
 		if err := l.pause(ctx); err != nil {
 			return errors.Join(err, why)
 		}
-		state, err := l.retake(ctx)
-		if err == nil {
-			err = l.settle(ctx, state)
-		}
-		switch {
-		case err == nil:
-			l.failure = nil
-			if len(l.unsent) > 0 {
-				l.tries++
-			}
-			l.signal()
-			if l.o.Events.Recovered != nil {
-				l.o.Events.Recovered(time.Since(began))
-			}
-			return nil
-		case errors.Is(err, ErrSuperseded), errors.Is(err, jslog.ErrDamaged), errors.Is(err, jslog.ErrNotFound), errors.As(err, new(*jslog.SetupError)):
-			return errors.Join(err, why)
-		}
-		why = errors.Join(err, l.failure)
+		l.tries++
 	}
+	l.failure = nil
+	l.signal()
+	if l.o.Events.Recovered != nil {
+		l.o.Events.Recovered(time.Since(began))
+	}
+	return nil
+}
+
+// checkRefusals marks the refused links as not stored if the refusal proves that, and reports whether it does for all.
+func (l *Leader) checkRefusals() bool {
+	inDoubt := func(k *link) bool { return k.refused && k.reply == protocol.FrameUnknown }
+	if !slices.ContainsFunc(l.pending, inDoubt) {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), l.o.AckTimeout)
+	defer cancel()
+	err := l.log.Current(ctx)
+	for _, k := range l.pending {
+		if inDoubt(k) {
+			k.refusal.IsReplicated = err != nil || l.log.Replicated()
+			k.refusal.Deleted = errors.Is(err, jslog.ErrNotFound)
+			k.reply = k.refusal.Reply()
+		}
+	}
+	return !slices.ContainsFunc(l.pending, inDoubt)
 }
 
 // pause backs off exponentially in the number of attempts since a message was stored.
@@ -151,90 +186,85 @@ func (l *Leader) pause(ctx context.Context) error {
 // resetRecovery resets the recovery timeout and backoff after a stored message.
 func (l *Leader) resetRecovery() { l.failedAt, l.tries = time.Time{}, 0 }
 
-// retake starts a new epoch, unless another node has taken over.
-func (l *Leader) retake(ctx context.Context) (frame.State, error) {
+// retake starts a new epoch, and requeues the pending links that were not stored with the same order and sequence
+// numbers. If another node leads, or has written in between, they fail and the leader stops instead, so that no session
+// continues after a lost batch.
+func (l *Leader) retake(ctx context.Context) error {
 	now, err := l.log.Leader(ctx)
 	if err != nil {
-		return frame.State{}, err
+		return err
 	}
 	outdated := now.Number > 0 && now.Number < l.epoch.Number // from a server that has not seen this node's takeover
 	if now.Node != l.o.Node && !outdated {
-		return frame.State{}, fmt.Errorf("%w: %q", ErrSuperseded, now.Node)
+		if now.Number > l.epoch.Number {
+			err = l.settle(ctx, now.Number)
+		}
+		return cmp.Or(err, fmt.Errorf("%w: %q", ErrSuperseded, now.Node))
 	}
-	return l.lead(ctx)
+	state, err := l.lead(ctx)
+	if err == nil {
+		err = l.settle(ctx, l.epoch.Number)
+	}
+	switch {
+	case err != nil:
+		return err
+	case state.Next < l.committed.Next || state.Fence < l.committed.Fence:
+		return fmt.Errorf("%w: record %d and fence %d were acknowledged, but the log has tail %d and fence %d", jslog.ErrDamaged,
+			int64(l.committed.Next)-1, l.committed.Fence, state.Next, state.Fence)
+	case state != l.committed:
+		l.committed = state
+		return fmt.Errorf("%w, or did for a while", ErrSuperseded)
+	}
+	l.pending, l.unsent = nil, append(l.pending, l.unsent...)
+	return nil
 }
 
-// settle completes the pending links that were stored, and requeues the others with the same order and sequence numbers. If
-// the log holds more than this leader wrote, another node led in between. The others then fail and the leader stops, so that
-// no session continues after a lost batch.
-func (l *Leader) settle(ctx context.Context, state frame.State) error {
-	fates, stored, err := l.fates(ctx)
-	if err != nil {
-		return err
+// settle completes the pending links that were stored, and marks those that never will be. takeover is the number of a
+// later epoch, of any node. The stored links form a prefix, because each is conditional on the previous one.
+func (l *Leader) settle(ctx context.Context, takeover uint64) error {
+	if !l.epoch.Serial {
+		takeover -= uint64(len(l.epoch.Control) - 1) // it is atomic, so no frame is stored from its first message on
+	}
+	stored := len(l.pending)
+	for ; stored > 0; stored-- {
+		k := l.pending[stored-1]
+		fate, err := l.fate(ctx, k, takeover)
+		if err != nil {
+			return err
+		}
+		if fate == protocol.FateStored {
+			break
+		}
+		if fate == protocol.FateAbsent {
+			k.reply = protocol.FrameRefused
+		}
+	}
+	for _, k := range l.pending[:max(stored-1, 0)] {
+		if k.renews || !k.refused && k.reply != protocol.FrameRefused {
+			continue
+		}
+		fate, err := l.fate(ctx, k, takeover) // a foreign message may have its place
+		if err != nil {
+			return err
+		}
+		if fate == protocol.FateAbsent {
+			return fmt.Errorf("%w: the frame for log sequence %d was rejected, but the later one at %d is stored",
+				jslog.ErrDamaged, k.place, l.pending[stored-1].place)
+		}
 	}
 	for range stored {
 		l.complete()
 	}
-	if state.Next < l.committed.Next || state.Fence < l.committed.Fence {
-		return fmt.Errorf("%w: record %d and fence %d were acknowledged, but the log has tail %d and fence %d", jslog.ErrDamaged,
-			int64(l.committed.Next)-1, l.committed.Fence, state.Next, state.Fence)
-	}
-	pending, unsent := l.pending, l.unsent
-	l.pending, l.unsent = nil, nil
-	if state == l.committed {
-		l.unsent = append(pending, unsent...)
-		return nil
-	}
-	lost := fmt.Errorf("%w, or did for a while", ErrSuperseded)
-	l.committed = state
-	for i, k := range pending {
-		l.abandon(k, fates[stored+i] == protocol.FateUnknown, lost)
-	}
-	for _, k := range unsent {
-		l.abandon(k, false, lost)
-	}
-	return lost
+	return nil
 }
 
-// fates returns the outcome of each pending link. The stored ones form a prefix, because each is conditional on the previous
-// one.
-func (l *Leader) fates(ctx context.Context) (fates []protocol.FrameFate, stored int, err error) {
-	fates = make([]protocol.FrameFate, len(l.pending))
-	for i := len(l.pending) - 1; i >= 0; i-- {
-		if fates[i], err = l.fate(ctx, l.pending[i]); err != nil {
-			return nil, 0, err
-		}
-		if fates[i] == protocol.FateStored {
-			stored = i + 1
-			break
-		}
-	}
-	for i, k := range l.pending[:stored] {
-		fates[i] = protocol.FateStored
-		if k.reply != protocol.FrameRefused || k.renews {
-			continue
-		}
-		// After a partition two servers may both take a frame, and a replaced primary can refuse what the present one stores.
-		unanswered := *k
-		unanswered.reply = protocol.FrameUnknown
-		fate, err := l.fate(ctx, &unanswered)
-		if err != nil {
-			return nil, 0, err
-		}
-		if fate == protocol.FateAbsent {
-			return nil, 0, fmt.Errorf("%w: the frame for log sequence %d was rejected, but the later one at %d is stored", jslog.ErrDamaged, k.place, l.pending[stored-1].place)
-		}
-	}
-	return fates, stored, nil
-}
-
-// fate returns the outcome of one link. It is unknown only if the log was trimmed meanwhile. If another read could decide
-// it, fate returns an error.
-func (l *Leader) fate(ctx context.Context, k *link) (protocol.FrameFate, error) {
+// fate returns the outcome of one link, given the log sequence of a later takeover. It is unknown only if the log was
+// trimmed meanwhile. If another read could decide it, fate returns an error.
+func (l *Leader) fate(ctx context.Context, k *link, takeover uint64) (protocol.FrameFate, error) {
 	p := protocol.PendingFrame{
 		Reply: k.reply, Place: k.place, Epoch: k.f.Epoch, Base: k.f.State.Next, Fences: k.fence, Fence: k.f.State.Fence,
 	}
-	seen := protocol.PlaceSeen{Opened: l.last}
+	seen := protocol.PlaceSeen{Opened: takeover}
 	if k.renews && k.reply == protocol.FrameUnknown {
 		return protocol.FateAbsent, nil // it may be sent again without harm
 	}
@@ -247,12 +277,17 @@ func (l *Leader) fate(ctx context.Context, k *link) (protocol.FrameFate, error) 
 	case err != nil:
 		return protocol.FateUnknown, err
 	case at.Seq < k.place:
-		return protocol.FateUnknown, fmt.Errorf("%w: no frame from log sequence %d on, but there is one at %d", errStaleRead, k.place, l.last)
+		return protocol.FateUnknown, fmt.Errorf("%w: no frame from log sequence %d on, despite a takeover at %d",
+			errStaleRead, k.place, takeover)
 	}
 	epoch, s, err := frame.ParseHead(at.Payload)
 	if err != nil {
 		return protocol.FateUnknown, fmt.Errorf("%w: log sequence %d: %w", jslog.ErrDamaged, at.Seq, err)
 	}
 	seen.Found, seen.Epoch, seen.Base, seen.Fence = at.Seq, epoch, s.Next, s.Fence
-	return protocol.SettleFrame(p, seen), nil
+	fate = protocol.SettleFrame(p, seen)
+	if fate == protocol.FateUnknown && AbsentByTime(k.f.After().Timestamp, s.Timestamp) { // its place was trimmed
+		fate = protocol.FateAbsent
+	}
+	return fate, nil
 }

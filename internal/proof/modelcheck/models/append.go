@@ -1,6 +1,7 @@
 package models
 
 import (
+	"github.com/typedfold/fold/internal/nova/sequencer"
 	"github.com/typedfold/fold/internal/proof/modelcheck"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -9,10 +10,12 @@ import (
 // with several in flight, and reply to writers. Like JetStream, the log stores a message only if its expected last sequence
 // and expected last subject sequence match. The network delays, reorders and drops messages without limit. Reads can be
 // arbitrarily stale, because a partitioned JetStream leader still serves them.
+// On replicas such a deposed leader can also get the same message as its successor, and refuse it.
 //
 // One control entry represents all control subjects, and one record a batch. Node 0 is the initial leader.
+// A batch's index is also what the clock shows at its admission, so clocks go both ways.
 //
-// Not modelled: frames with several batches, timestamps, and the bytes that a leader buffers.
+// Not modelled: frames with several batches, and the bytes that a leader buffers.
 
 const (
 	apNodes    = 2
@@ -25,7 +28,7 @@ const (
 )
 
 // apStanding is what a frame says of the stream.
-type apStanding struct{ next, token, fence uint8 }
+type apStanding struct{ next, token, fence, time uint8 }
 
 type apKind uint8
 
@@ -55,6 +58,7 @@ func (e apEntry) after() apStanding {
 	s := e.at
 	if e.kind == apRecord {
 		s.next++
+		s.time = max(s.time, e.of)
 	}
 	return s
 }
@@ -86,7 +90,7 @@ type apLink struct {
 // apAsks is the bit of a query for the stream's state.
 const apAsks = 1 << 7
 
-func (l apLink) after() apStanding { return apEntry{kind: l.kind, at: l.at}.after() }
+func (l apLink) after() apStanding { return apEntry{kind: l.kind, at: l.at, of: l.of}.after() }
 
 type apPhase uint8
 
@@ -137,7 +141,8 @@ const (
 	apIndefinite
 	apFencedOut
 	apMissed
-	apEqual // a fence that changed nothing
+	apEqual  // a fence that changed nothing
+	apMisses // its match failed, and the answer waits for a link
 )
 
 // apRequest is what came of a batch, a fence or a question.
@@ -146,7 +151,8 @@ type apRequest struct {
 	number uint8 // where it was acknowledged; of a fence, its tail; of a question, the token
 	// seen are the tokens in force since it came, by bit.
 	seen uint8
-	// other: since it came, the log's token was another one, or the session's fence was not the log's.
+	// other: since it came, the log's token was another one, or the session's fence was not the log's. Of a miss:
+	// the log's tail was not its match.
 	other bool
 }
 
@@ -171,6 +177,9 @@ const (
 	apSawABA     // a session's token is installed again, and it is refused
 	apSawProofLost
 	apSawStray
+	apSawRefusedStored
+	apSawYielded // a replaced leader finds a frame stored
+	apSawOlder   // settled by the timestamp
 )
 
 type apState struct {
@@ -214,6 +223,8 @@ type apWorld struct {
 	asksToken uint8
 	// oldServer: the log can't check the epoch.
 	oldServer bool
+	// replicas is what a leader learns about a refusal. Only a log with replicas has a deposed stream leader.
+	replicas  sequencer.Refusal
 	witnesses []apSaw
 	forge     apForge
 }
@@ -224,6 +235,8 @@ type apForge struct {
 	installs func(token, installed *string)
 	proof    func(p *protocol.Proof, requested *uint64)
 	settle   func(*protocol.PendingFrame, *protocol.PlaceSeen)
+	refusal  func(*sequencer.Refusal)
+	times    func(own, later *int64)
 
 	noChain, noEpoch, noNewest, noOpeningLast bool
 	fenceAtOnce, refusalAtOnce, standsAtOnce  bool
@@ -233,6 +246,10 @@ type apForge struct {
 	renewsControl bool
 	// trustsServer: the leader assumes that the log checks the epoch.
 	trustsServer bool
+	// trustsRefusal: recovery takes a refused frame for absent.
+	trustsRefusal bool
+	// missUnproved: a match beyond the cursor fails without a proof. missAnyway: a match fails though its link did.
+	missUnproved, missAnyway bool
 }
 
 type apVerb uint8
@@ -252,6 +269,9 @@ const (
 	apFence
 	apAsk
 	apPurge
+	apDepose
+	apYield      // by the newest takeover of the other node
+	apYieldStale // by its first
 )
 
 type apAction struct {
@@ -267,6 +287,9 @@ func (w *apWorld) actions(s apState, out []apAction) []apAction {
 	out = append(out, apAction{verb: apCalm}, apAction{verb: apPurge})
 	for i := range s.net {
 		out = append(out, apAction{apDeliver, 0, uint8(i)}, apAction{apReceive, 0, uint8(i)})
+		if w.replicas != (sequencer.Refusal{}) {
+			out = append(out, apAction{apDepose, 0, uint8(i)})
+		}
 	}
 	for n := range uint8(apNodes) {
 		out = append(out, apAction{apTake, n, 0}, apAction{apStray, n, 0}, apAction{apTimeout, n, 0}, apAction{apRetake, n, 0}, apAction{apEnd, n, 0}, apAction{apAsk, n, 0})
@@ -277,6 +300,9 @@ func (w *apWorld) actions(s apState, out []apAction) []apAction {
 			}
 			if phase == apSettles || phase == apLeads && w.forge.settlesUnled {
 				out = append(out, apAction{apSettle, n, seq})
+			}
+			if phase == apLeads && s.nodes[n].troubled {
+				out = append(out, apAction{apYield, n, seq}, apAction{apYieldStale, n, seq})
 			}
 		}
 		for i := range w.batches {
@@ -316,6 +342,10 @@ func (w *apWorld) next(s apState, a apAction) (apState, bool) {
 		ok = m.phase == apLeads && m.troubled && m.answered() && s.takes > 0 && !w.forge.settlesUnled && s.take(a.n)
 	case apSettle:
 		ok = w.settle(&s, a.n, a.arg)
+	case apDepose:
+		ok = s.refuseDeposed(a.arg)
+	case apYield, apYieldStale:
+		ok = w.yield(&s, a.n, a.arg, a.verb == apYieldStale)
 	case apEnd:
 		ok = w.end(&s, a.n)
 	case apAppend:
@@ -385,6 +415,10 @@ var (
 		name: "append/purges", window: 1, takes: 2, purges: 1, batches: []apBatch{{}}, fences: []uint8{1},
 		witnesses: []apSaw{apSawRemoved, apSawFoundStored, apSawLedBetween},
 	}
+	apClocks = apWorld{
+		name: "append/clocks", window: 1, takes: 2, purges: 1, batches: []apBatch{{}, {}},
+		witnesses: []apSaw{apSawRemoved, apSawOlder},
+	}
 )
 
 // In apBetween and apRivals another node leads and writes before the first one leads again.
@@ -399,6 +433,23 @@ var (
 	}
 )
 
+// In these worlds a deposed stream leader refuses messages. In the last two, the number of replicas changes meanwhile.
+var (
+	apDeposed = apWorld{
+		name: "append/deposed", replicas: sequencer.Refusal{WasReplicated: true, IsReplicated: true},
+		window: 2, takes: 2, batches: []apBatch{{}}, fences: []uint8{1},
+		witnesses: []apSaw{apSawRefusedStored, apSawYielded, apSawResent, apSawLedBetween},
+	}
+	apScaledUp = apWorld{
+		name: "append/scaled up", replicas: sequencer.Refusal{IsReplicated: true},
+		window: 2, takes: 1, batches: []apBatch{{}, {matches: true}}, witnesses: []apSaw{apSawRefusedStored},
+	}
+	apScaledDown = apWorld{
+		name: "append/scaled down", replicas: sequencer.Refusal{WasReplicated: true},
+		window: 1, takes: 1, batches: []apBatch{{}}, witnesses: []apSaw{apSawRefusedStored},
+	}
+)
+
 func appendModels() (all []modelcheck.Case) {
 	wide, rivals := apFrames, apRivals
 	wide.name, wide.deep, wide.batches = "append/frames, three", true, []apBatch{{}, {}, {matches: true, match: 1}}
@@ -407,7 +458,10 @@ func appendModels() (all []modelcheck.Case) {
 		name: "append/three in flight", deep: true, window: 3, takes: 1, batches: []apBatch{{}, {matches: true, match: 1}, {token: 1}}, fences: []uint8{1},
 		witnesses: []apSaw{apSawEpochOnly, apSawResent, apSawFoundStored, apSawProofLost},
 	}
-	for _, w := range []apWorld{apFrames, apFencings, apSessions, apOrder, apStrays, apOldServer, apPurged, apBetween, wide, rivals, three} {
+	for _, w := range []apWorld{
+		apFrames, apFencings, apSessions, apOrder, apStrays, apOldServer, apPurged, apClocks, apBetween,
+		apDeposed, apScaledUp, apScaledDown, wide, rivals, three,
+	} {
 		all = append(all, modelcheck.CaseOf(w.model(), modelcheck.Options{MaxStates: 20_000_000}))
 		all[len(all)-1].Deep = w.deep
 	}

@@ -16,6 +16,7 @@ const (
 	apOnce      = "no batch is in the log twice"
 	apNever     = "what was refused is not in the log"
 	apFenceTrue = "a request rejected as fenced was fenced out at some point after it began"
+	apMissTrue  = "a match that failed was not the tail at some point after the request began"
 	apBoundary  = "an acknowledged fence is in the log, at the tail that was answered"
 	apFenceNo   = "a fence that changed nothing is not in the log"
 	apSessionOf = "no batch of a session is in the log under another fence than the session's"
@@ -123,6 +124,9 @@ func (w *apWorld) properties() []modelcheck.Property[apState] {
 		always(apFenceTrue, w.every(func(_ *apState, _ apBatch, r apRequest, _ uint8, _ int) bool {
 			return r.answer != apFencedOut || r.other
 		})),
+		always(apMissTrue, w.every(func(_ *apState, _ apBatch, r apRequest, _ uint8, _ int) bool {
+			return r.answer != apMissed || r.other
+		})),
 		always(apBoundary, w.everyFence(func(s *apState, r apRequest, seq uint8, _ int) bool {
 			return r.answer != apAcked || seq > 0 && s.log[seq-1].at.next == r.number
 		})),
@@ -170,9 +174,15 @@ var apSawNames = map[apSaw]string{
 	apSawABA:          "a session is refused though its token is installed again",
 	apSawProofLost:    "a proof that a refusal waits for is not in the log",
 	apSawStray:        "a takeover arrives that nobody waits for",
+
+	apSawRefusedStored: "a frame that a deposed stream leader refused is found in the log",
+	apSawYielded:       "a replaced leader finds a frame of its own in the log",
+	apSawOlder:         "a frame is known to be absent because a later one has an older timestamp",
 }
 
-func (t apStanding) encode(out []byte) []byte { return append(out, t.next|t.token<<4, t.fence) }
+func (t apStanding) encode(out []byte) []byte {
+	return append(out, t.next|t.token<<4, t.fence|t.time<<4)
+}
 
 func apEncode(s apState, out []byte) []byte {
 	out = append(out, asUint8(s.done)|asUint8(s.damaged)<<1, s.n, s.purged, s.takes|s.strays<<2|s.purges<<4, byte(s.saw), byte(s.saw>>8))
@@ -224,6 +234,10 @@ func apShowAction(a apAction) string {
 		return fmt.Sprintf("the answer to message %d arrives", a.arg)
 	case apSettle:
 		return fmt.Sprintf("%ssettles its frames by a log that ended at %d", node, a.arg)
+	case apDepose:
+		return fmt.Sprintf("a deposed stream leader refuses message %d", a.arg)
+	case apYield, apYieldStale:
+		return fmt.Sprintf("%sis replaced, and settles its frames by a log that ended at %d", node, a.arg)
 	case apAppend:
 		return fmt.Sprintf("batch %d comes to node %d", a.arg, a.n)
 	case apFence:

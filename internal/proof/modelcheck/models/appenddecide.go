@@ -1,6 +1,9 @@
 package models
 
-import "github.com/typedfold/fold/runtime/protocol"
+import (
+	"github.com/typedfold/fold/internal/nova/sequencer"
+	"github.com/typedfold/fold/runtime/protocol"
+)
 
 func apToken(t uint8) string { return []string{"", "a", "b"}[t] }
 
@@ -18,7 +21,15 @@ func (w *apWorld) append(s *apState, n, i uint8) bool {
 		r.answer = apAdmitted
 		m.admit(i)
 	case protocol.AppendMissed:
-		r.answer = apMissed
+		r.answer, r.other = apMisses, now.next != b.match
+		switch {
+		case sequencer.MissNeedsProof(uint64(b.match), uint64(m.cursor.next)) && !w.forge.missUnproved:
+			w.prove(m, 1<<i)
+		case m.n > 0:
+			m.links[m.n-1].proves |= 1 << i
+		default:
+			r.answer = apMissed
+		}
 	case protocol.AppendFenced:
 		r.answer = apAwaits
 		if w.forge.refusalAtOnce {
@@ -52,7 +63,7 @@ func (w *apWorld) admit(s *apState, n uint8, b apBatch) protocol.Admission {
 func (m *apNode) admit(i uint8) {
 	m.links[m.n] = apLink{kind: apRecord, at: m.cursor, of: i}
 	m.n++
-	m.cursor.next++
+	m.cursor = m.links[m.n-1].after()
 }
 
 // prove makes a request wait for a write that is sent from now on.
@@ -135,19 +146,53 @@ func (w *apWorld) settle(s *apState, n, seq uint8) bool {
 		w.again(m)
 		return true
 	}
-	for i, l := range m.links[:m.n] {
-		unknown := i+stored < apLinks && fates[i+stored] == protocol.FateUnknown
-		if unknown {
-			s.saw |= apSawRemoved
-		}
-		w.abandon(s, l, unknown && !w.forge.unknownIsNothing)
-	}
+	m.commit = m.got
+	w.abandonAll(s, m, fates[stored:])
 	s.saw |= apSawLedBetween
 	if w.forge.leadsOn {
 		m.cursor, m.commit = m.got, m.got
 		m.n, m.links = 0, [apLinks]apLink{}
 		return true
 	}
+	s.over(n)
+	return true
+}
+
+// abandonAll fails a node's links according to their fates.
+func (w *apWorld) abandonAll(s *apState, m *apNode, fates []protocol.FrameFate) {
+	for i, l := range m.links[:m.n] {
+		unknown := fates[i] == protocol.FateUnknown
+		if unknown {
+			s.saw |= apSawRemoved
+		}
+		w.abandon(s, m, l, unknown && !w.forge.unknownIsNothing)
+	}
+}
+
+// yield settles a leader's links by a takeover of the other node, given a log that ended at seq, and ends the leader.
+func (w *apWorld) yield(s *apState, n, seq uint8, stale bool) bool {
+	m := &s.nodes[n]
+	if m.n == 0 || !m.answered() {
+		return false
+	}
+	m.opened = 0
+	for i := m.links[0].epoch; i < s.n && (m.opened == 0 || !stale); i++ {
+		if e := s.log[i]; e.kind == apControl && e.node != n {
+			m.opened = i + 1
+		}
+	}
+	if m.opened == 0 {
+		return false
+	}
+	fates, stored, ok := w.fates(s, m, seq)
+	if !ok {
+		return false
+	}
+	for range stored {
+		s.saw |= apSawYielded
+		w.complete(s, n)
+	}
+	w.abandonAll(s, m, fates[stored:])
 	s.over(n)
 	return true
 }
@@ -160,9 +205,9 @@ func (w *apWorld) again(m *apNode) {
 		l.again = l.again || l.reply != apUnsent
 		l.reply, l.place, l.epoch, l.early = apUnsent, 0, 0, 0
 		if w.forge.renumbers && l.kind == apRecord {
-			l.at.next = at.next
-			at.next++
-			m.cursor.next = at.next
+			l.at.next, l.at.time = at.next, at.time
+			at = l.after()
+			m.cursor.next, m.cursor.time = at.next, at.time
 		}
 	}
 	if w.forge.renumbers || w.forge.resendsAlways {
@@ -175,7 +220,7 @@ func (w *apWorld) fates(s *apState, m *apNode, seq uint8) (fates [apLinks]protoc
 	for i := int(m.n) - 1; i >= 0; i-- {
 		l := m.links[i]
 		switch {
-		case l.reply == apUnsent, l.kind == apRenewal && l.reply == apUnknown:
+		case l.reply == apUnsent, l.kind == apRenewal && l.reply != apStored:
 			fates[i] = protocol.FateAbsent
 			continue
 		}
@@ -189,7 +234,13 @@ func (w *apWorld) fates(s *apState, m *apNode, seq uint8) (fates [apLinks]protoc
 		}
 	}
 	for i := range stored {
-		s.damaged = s.damaged || m.links[i].reply == apRefused
+		if l := m.links[i]; l.reply == apRefused && l.kind != apRenewal {
+			fate, readable := w.fate(s, m, l, seq)
+			if !readable {
+				return fates, 0, false
+			}
+			s.damaged = s.damaged || fate == protocol.FateAbsent
+		}
 		fates[i] = protocol.FateStored
 	}
 	return fates, stored, true
@@ -198,8 +249,13 @@ func (w *apWorld) fates(s *apState, m *apNode, seq uint8) (fates [apLinks]protoc
 // fate returns the kernel's verdict on a link, given a read of its position. readable is false if the read is stale.
 func (w *apWorld) fate(s *apState, m *apNode, l apLink, seq uint8) (fate protocol.FrameFate, readable bool) {
 	f := protocol.PendingFrame{
-		Reply: map[apReply]protocol.FrameReply{apUnknown: protocol.FrameUnknown, apStored: protocol.FrameStored, apRefused: protocol.FrameRefused}[l.reply],
 		Place: uint64(l.place), Epoch: uint64(l.epoch), Base: uint64(l.at.next), Fences: l.kind == apFencing, Fence: uint64(l.at.fence),
+	}
+	switch {
+	case l.reply == apStored:
+		f.Reply = protocol.FrameStored
+	case l.reply == apRefused && w.forge.trustsRefusal:
+		f.Reply = protocol.FrameRefused
 	}
 	at := protocol.PlaceSeen{Opened: uint64(m.opened)}
 	for i := max(l.place, s.purged, 1); i <= seq; i++ {
@@ -216,7 +272,19 @@ func (w *apWorld) fate(s *apState, m *apNode, l apLink, seq uint8) (fate protoco
 	if fate == protocol.FateUnknown && outdated {
 		return fate, false
 	}
+	if fate == protocol.FateUnknown && at.Found > f.Place {
+		own, later := int64(l.after().time), int64(s.log[at.Found-1].at.time)
+		if w.forge.times != nil {
+			w.forge.times(&own, &later)
+		}
+		if sequencer.AbsentByTime(own, later) {
+			s.saw |= apSawOlder
+			return protocol.FateAbsent, true
+		}
+	}
 	switch {
+	case l.reply == apRefused && fate == protocol.FateStored:
+		s.saw |= apSawRefusedStored
 	case l.reply == apUnknown && fate == protocol.FateStored:
 		s.saw |= apSawFoundStored
 	case l.reply == apUnknown && l.place >= m.opened:

@@ -1,6 +1,7 @@
 package models
 
 import (
+	"github.com/typedfold/fold/internal/nova/sequencer"
 	"github.com/typedfold/fold/internal/proof/modelcheck"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -45,11 +46,6 @@ func appendMutations() (all []modelcheck.Mutation) {
 	settle := func(f func(*frame, *place)) apForge { return apForge{settle: f} }
 	add(apFrames, "a frame without an answer is taken for stored", apAcks, settle(func(f *frame, _ *place) { f.Reply = protocol.FrameStored }), apWhole)
 	add(apFrames, "a frame without an answer is taken for refused", apNever, settle(func(f *frame, _ *place) { f.Reply = protocol.FrameRefused }), apWhole)
-	add(apFrames, "a frame that was refused is taken for one without an answer", apWhole, settle(func(f *frame, at *place) {
-		if f.Reply == protocol.FrameRefused {
-			f.Reply, at.Found, at.Epoch, at.Base, at.Opened = protocol.FrameUnknown, f.Place, f.Epoch, f.Base, f.Place+1
-		}
-	}))
 	add(apFrames, "a frame's place is read one too low", apNever, settle(func(f *frame, _ *place) { f.Place-- }), apWhole)
 	add(apFrames, "a frame's place is not read", apAcks, settle(func(f *frame, at *place) {
 		if at.Found > 0 && at.Epoch == f.Epoch {
@@ -72,6 +68,21 @@ func appendMutations() (all []modelcheck.Mutation) {
 	add(apPurged, "a fence frame is taken for one of records", apFenceNo, settle(func(f *frame, _ *place) { f.Fences = false }))
 	add(apPurged, "the fence behind a fence frame's place is not read", apFenceNo, settle(func(_ *frame, at *place) { at.Fence = 0 }))
 	add(apPurged, "a fence frame's number is read too high", apFenceNo, settle(func(f *frame, _ *place) { f.Fence++ }))
+	// Refusal.Reply.
+	refusal := func(f func(*sequencer.Refusal)) apForge { return apForge{refusal: f} }
+	add(apDeposed, "a leader that ends trusts a deposed stream leader's refusal", apNever,
+		refusal(func(r *sequencer.Refusal) { *r = sequencer.Refusal{} }), apFenceNo)
+	add(apScaledUp, "replicas are not counted after a refusal", apNever,
+		refusal(func(r *sequencer.Refusal) { r.IsReplicated = false }))
+	add(apScaledDown, "replicas are not counted before a refusal", apNever,
+		refusal(func(r *sequencer.Refusal) { r.WasReplicated = false }))
+	add(apScaledDown, "the log is taken for deleted", apNever, refusal(func(r *sequencer.Refusal) { r.Deleted = true }))
+	// AbsentByTime.
+	add(apClocks, "an equal timestamp is taken for an older one", apNever,
+		apForge{times: func(own, _ *int64) { *own++ }})
+	// MissNeedsProof.
+	add(apFrames, "a match beyond the cursor fails without a proof", apMissTrue, apForge{missUnproved: true})
+	add(apBetween, "a match fails for a batch that is not stored", apMissTrue, apForge{missAnyway: true})
 
 	// Steps of the log's checks.
 	add(apFrames, "the chain is not checked", apFollows, apForge{noChain: true})
@@ -81,6 +92,8 @@ func appendMutations() (all []modelcheck.Mutation) {
 	add(apFrames, "an opening frame does not check the last sequence", apEpochs, apForge{noOpeningLast: true})
 	add(apFencings, "a renewal is written over the control entry", apEpochs, apForge{renewsControl: true})
 	// Steps of the leader.
+	add(apDeposed, "recovery trusts a deposed stream leader's refusal", apNever, apForge{trustsRefusal: true},
+		apWhole, apFenceNo)
 	add(apOldServer, "frames are pipelined on a log that does not check the epoch", apEpochs, apForge{trustsServer: true})
 	add(apFencings, "a fence is answered before it is acknowledged", apBoundary, apForge{fenceAtOnce: true})
 	add(apFencings, "a refusal is answered without a proof", apFenceTrue, apForge{refusalAtOnce: true})

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/typedfold/fold/internal/nova/sequencer"
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
@@ -45,6 +46,8 @@ func (s *apState) noteForce(w *apWorld) {
 	for i, b := range w.batches {
 		if r := &s.batches[i]; r.answer == apAwaits {
 			r.other = r.other || now.token != b.token || b.session && now.fence != s.session.fence
+		} else if r.answer == apMisses {
+			r.other = r.other || now.next != b.match
 		}
 	}
 	if s.asked.answer == apAwaits {
@@ -118,12 +121,25 @@ func (w *apWorld) deliver(s *apState, i uint8) bool {
 	return true
 }
 
-// waits returns the link that waits for the message's reply.
+// refuseDeposed has a deposed stream leader refuse a message, whatever the current one has done or will do with its
+// copy. For an opening frame that is the same as a timeout.
+func (s *apState) refuseDeposed(i uint8) bool {
+	m := s.net[i]
+	l := s.waits(m)
+	if m.kind == apNothing || m.kind == apOpening || l == nil || l.reply != apWaits {
+		return false
+	}
+	l.reply, s.nodes[m.node].troubled = apRefused, true
+	return true
+}
+
+// waits returns the link that waits for the message's reply. An acknowledgment counts after a refusal too.
 func (s *apState) waits(m apMessage) *apLink {
 	owner := &s.nodes[m.node]
 	for i := range owner.links[:owner.n] {
 		l := &owner.links[i]
-		if l.reply == apWaits && l.epoch == m.epoch && l.place == m.last+1 {
+		open := l.reply == apWaits || l.reply == apRefused && m.reply == apStored
+		if open && l.epoch == m.epoch && l.place == m.last+1 {
 			return l
 		}
 	}
@@ -165,7 +181,7 @@ func (w *apWorld) openingAnswered(s *apState, m *apNode, msg apMessage) {
 	default:
 		m.phase, m.cursor, m.commit = apLeads, m.got, m.got
 	}
-	m.opened, m.last = msg.seq, msg.seq
+	m.opened, m.last = m.epoch, msg.seq
 }
 
 // failOpening goes back to where it can take over again.
@@ -229,7 +245,9 @@ func (w *apWorld) complete(s *apState, n uint8) {
 		m.commit = l.after()
 	}
 	for i := range w.batches {
-		if l.proves&(1<<i) != 0 {
+		if l.proves&(1<<i) != 0 && s.batches[i].answer == apMisses {
+			s.batches[i].answer = apMissed
+		} else if l.proves&(1<<i) != 0 {
 			s.batches[i].answer = apNothingWritten
 			if w.covers(l, 1<<i) {
 				s.batches[i].answer = apFencedOut
@@ -266,7 +284,7 @@ func (w *apWorld) answerState(s *apState, n uint8) {
 }
 
 // abandon fails what waited for a link.
-func (w *apWorld) abandon(s *apState, l apLink, indefinite bool) {
+func (w *apWorld) abandon(s *apState, m *apNode, l apLink, indefinite bool) {
 	answer := apNothingWritten
 	if indefinite {
 		answer = apIndefinite
@@ -279,8 +297,11 @@ func (w *apWorld) abandon(s *apState, l apLink, indefinite bool) {
 			r.answer = answer
 		}
 	}
-	for i := range w.batches {
-		if l.proves&(1<<i) != 0 {
+	for i, b := range w.batches {
+		passed := !sequencer.MissNeedsProof(uint64(b.match), uint64(m.commit.next)) || w.forge.missAnyway
+		if l.proves&(1<<i) != 0 && s.batches[i].answer == apMisses && passed {
+			s.batches[i].answer = apMissed
+		} else if l.proves&(1<<i) != 0 {
 			s.batches[i].answer = apNothingWritten
 			s.saw |= apSawProofLost
 		}
@@ -296,8 +317,13 @@ func (w *apWorld) end(s *apState, n uint8) bool {
 	if m.phase == apIdle || !m.troubled || !m.answered() {
 		return false
 	}
+	refusal := w.replicas
+	if w.forge.refusal != nil {
+		w.forge.refusal(&refusal)
+	}
 	for _, l := range m.links[:m.n] {
-		w.abandon(s, l, l.reply == apUnknown || l.reply == apStored)
+		absent := l.reply == apUnsent || l.reply == apRefused && refusal.Reply() == protocol.FrameRefused
+		w.abandon(s, m, l, !absent)
 	}
 	s.over(n)
 	return true

@@ -134,7 +134,9 @@ func (s *Sender) message(id uint64, m Message) *nats.Msg {
 	}
 	switch {
 	case m.Opens:
-		msg.Header[hdrSubjectOf] = []string{s.l.record}
+		// It checks its own subject. nats-server 2.10 would skip that check if the header that names a subject came
+		// first, since that one's name begins with the name of the check.
+		delete(msg.Header, hdrSubjectOf)
 	case m.Renews, m.HandsBack:
 		msg.Subject, msg.Data = s.l.renewal, s.node
 		if m.HandsBack {

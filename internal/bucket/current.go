@@ -15,7 +15,7 @@ type EntryReader interface {
 
 // EntryConfirmer is implemented by a kv.Bucket whose Entry can be stale.
 type EntryConfirmer interface {
-	// ConfirmEntry is the function of that name.
+	// ConfirmEntry returns read if it was current, and otherwise the result of a later read that was.
 	ConfirmEntry(ctx context.Context, key string, read kv.Entry, during Span) (kv.Entry, error)
 }
 

@@ -215,11 +215,11 @@ func (l *Lease) settle(ctx context.Context, seen kv.Version, send func() (kv.Ver
 		case attempt == 1 && !errors.Is(sent, kv.ErrOutcomeUnknown):
 			return kv.Version{}, false, sent
 		case !refused(sent) && !errors.Is(sent, kv.ErrOutcomeUnknown):
-			return kv.Version{}, false, fmt.Errorf("%w: %w", kv.ErrOutcomeUnknown, sent)
+			return kv.Version{}, false, fmt.Errorf("%w: %w", kv.ErrOutcomeUnknown, bucket.Unclassified(sent))
 		}
 		e, err := bucket.CurrentEntry(ctx, l.bucket, l.key)
 		if err != nil {
-			err = bucket.Unclassified(err)
+			sent, err = bucket.Unclassified(sent), bucket.Unclassified(err)
 			return kv.Version{}, false, fmt.Errorf("%w: %w, and the key can't be read: %w", kv.ErrOutcomeUnknown, sent, err)
 		}
 		if e.Version != seen {

@@ -129,7 +129,7 @@ func (b *Bucket) send(ctx, lookup context.Context, s *batchWrite) (kv.Version, e
 	if op := &s.batch.Ops[0]; s.lead() == 0 {
 		size = messageSize(opHeader(op), op.Value)
 	}
-	c := b.newCall(s.name, "", size)
+	c := b.newCall(ctx, s.name, "", size)
 	c.match, c.rest, s.call = s.batch.Match, uint64(s.lead()+len(s.batch.Ops)-1), c
 	v, err := b.complete(ctx, c, func() (last uint64, again bool, err error) {
 		s.check = b.checkOf(s.batch.Fence)

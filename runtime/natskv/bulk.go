@@ -26,6 +26,10 @@ func (l bulkLog) Origin(ctx context.Context) (kv.Bucket, error) { return l.b.wri
 
 func (l bulkLog) MaxBatch() int { return l.b.cfg.MaxBatch }
 
+func (l bulkLog) MayHaveTwoLeaders() bool {
+	return l.b.api.reach.isReplicated() && !l.b.api.reach.unanimity().Holds()
+}
+
 func (l bulkLog) IsDisconnect(err error) bool { return errors.Is(err, nats.ErrDisconnected) }
 
 func (l bulkLog) List(ctx context.Context, scope kv.Scope, visit func(*kv.Update)) error {
@@ -42,7 +46,7 @@ func (l bulkLog) Pipeline(ctx context.Context, ops []kv.BatchOp) ([]bulk.Answer,
 	}
 	caller := ctx
 	p := pipeline{b: b, ops: ops, inbox: b.api.nc.NewInbox() + ".", answers: make([]bulk.Answer, len(ops))}
-	p.open = map[int]*call{}
+	p.calls = make([]*call, len(ops))
 	subjects := make([]string, len(ops), len(ops)+1)
 	for i := range ops {
 		subjects[i] = b.putPrefix + ops[i].Key
@@ -62,7 +66,6 @@ func (l bulkLog) Pipeline(ctx context.Context, ops []kv.BatchOp) ([]bulk.Answer,
 	if err := b.checkInTime(ctx); err != nil {
 		return nil, err
 	}
-	began := time.Now()
 	p.send(ctx, subjects)
 	err = p.receive(ctx, replies, b.cfg.Timeout)
 	denied, _ := errors.AsType[*PermissionError](err)
@@ -78,23 +81,36 @@ func (l bulkLog) Pipeline(ctx context.Context, ops []kv.BatchOp) ([]bulk.Answer,
 			a.Err = &OutcomeUnknownError{Op: "write", Key: ops[i].Key, Err: err}
 		}
 	}
-	p.checkRefusals(caller, bucket.Since(began))
+	p.checkRefusals(caller)
 	return p.answers, nil
 }
 
-// checkRefusals makes the outcome of each refused operation unknown, if a deposed leader may have given the refusal.
-func (p *pipeline) checkRefusals(ctx context.Context, during bucket.Span) {
-	if len(p.open) == 0 {
-		return
+// checkRefusals corrects the answers that a deposed leader may have given.
+func (p *pipeline) checkRefusals(ctx context.Context) {
+	for i, c := range p.calls {
+		if c == nil || !c.attempts.Open {
+			continue
+		}
+		switch fate, why := p.learnFate(ctx, c, &p.ops[i]); fate {
+		case bucket.FateStored:
+			p.answers[i] = bulk.Answer{Revision: c.stored}
+		case bucket.FateUnknown:
+			p.answers[i].Err = c.unknown(why)
+		}
+	}
+}
+
+func (p *pipeline) learnFate(ctx context.Context, c *call, op *kv.BatchOp) (bucket.Fate, error) {
+	if p.unchecked != nil {
+		return bucket.FateUnknown, p.unchecked
 	}
 	ctx, cancel := p.b.deadline(ctx)
 	defer cancel()
-	sole, err := p.b.hadSoleLeader(ctx, during)
-	for i, c := range p.open {
-		if c.attempts.Fate(bucket.Evidence{SoleLeader: sole}) == bucket.FateUnknown {
-			p.answers[i].Err = c.unknown(err)
-		}
+	if p.unchecked = p.b.checkSoleLeader(ctx, c); p.unchecked != nil || c.evidence.SoleLeader {
+		return c.attempts.Fate(c.evidence), p.unchecked
 	}
+	_ = p.b.recheckOwnKey(ctx, c, expectAt(op.Key, op.At)) // the plan reads the key again, and reports a conflict
+	return p.b.learnFate(ctx, c)
 }
 
 // admit checks the operations before anything is sent, and returns the bucket to send them to.
@@ -122,8 +138,10 @@ type pipeline struct {
 	ops     []kv.BatchOp
 	inbox   string
 	answers []bulk.Answer
-	open    map[int]*call // the operations that are refused, but may be stored
-	waiting int           // messages that were sent and have no answer
+	calls   []*call // of the operations that were sent
+	// unchecked is why the stream's leader can't be asked, which spares the remaining refusals that wait.
+	unchecked error
+	waiting   int // messages that were sent and have no answer
 }
 
 // send publishes the operations up to the first that can't be sent. The rest get its error.
@@ -146,6 +164,9 @@ func (p *pipeline) publish(ctx context.Context, i int, subject string) error {
 	}
 	h := opHeader(op)
 	fenceCheck{}.set(p.b, h, op.At.Seq())
+	c := p.b.newCall(context.Background(), "write", op.Key, messageSize(h, op.Value)) // no deadline, so no deduplication
+	c.onOwnKey, c.expect, p.calls[i] = true, op.At.Seq(), c
+	h = c.identify(h)
 	switch err := p.b.api.nc.PublishMsg(&nats.Msg{Subject: subject, Reply: p.inbox + strconv.Itoa(i), Header: h, Data: op.Value}); {
 	case err == nil:
 		return nil
@@ -194,10 +215,7 @@ func (p *pipeline) record(msg *nats.Msg) {
 		a.Err = p.refused(op, nats.ErrNoResponders)
 	case err == nil && ack.Error != nil:
 		a.Err = p.refused(op, ack.Error)
-		c := &call{retries: retries{op: "write", key: op.Key}}
-		if c.refused(p.b.withLimit(ack.Error, 0), conditionsOf(fenceCheck{}, op.At.Seq())); c.attempts.Open {
-			p.open[i] = c
-		}
+		p.calls[i].refused(p.b.withLimit(ack.Error, 0), conditionsOf(fenceCheck{}, op.At.Seq()))
 	case err != nil || ack.Seq == 0:
 		a.Err = &OutcomeUnknownError{Op: "write", Key: op.Key, Err: errUnparsable}
 	default:

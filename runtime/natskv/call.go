@@ -33,6 +33,9 @@ const headerCallID = "Fold-Write"
 // idRoom is enough for an ID and the headers of a message's conditions, apart from the bucket's name in one of them.
 const idRoom = 384
 
+// lateCheck bounds the check of a refusal after the caller's context has ended.
+const lateCheck = 100 * time.Millisecond
+
 var errMaybeDeposed = errors.New("the stream leader that refused it may be deposed")
 
 // call is the state of one write across its attempts.
@@ -41,8 +44,8 @@ type call struct {
 	began time.Time
 	// idHeader is the header that carries id, or "" if the messages have none.
 	idHeader, id string
-	// window is how long after began the leader is relied on to recognize id.
-	window time.Duration
+	// deduplicates is true if the leader recognizes id until the call's deadline.
+	deduplicates bool
 	// repeatable is true for a marker, which may be stored any number of times.
 	repeatable bool
 	// onOwnKey is true if the call is one message that expects its own key to be at revision expect.
@@ -62,26 +65,30 @@ type call struct {
 	stored    uint64  // the revision of the call's first message, once evidence.Own is set
 }
 
-// newCall begins a write. size is that of its first message, which gets no ID if that could make it too large.
-//
-// Before 2.12.1, nats-server keeps the ID of a message that it refuses, or rejects an ID in a batch.
-func (b *Bucket) newCall(op, key string, size int64) *call {
+// newCall begins a write that ends at the deadline of ctx. size is that of its first message, which gets no ID if that
+// could make it too large.
+func (b *Bucket) newCall(ctx context.Context, op, key string, size int64) *call {
 	c := &call{retries: retries{op: op, key: key}, began: time.Now()}
 	config := &b.settings.Load().Config
+	deadline, bounded := ctx.Deadline()
 	size += idRoom + int64(len(b.prefix))
 	switch {
 	case config.Replicas <= 1 || config.Mirror != nil:
 	case config.MaxMsgSize > 0 && size > int64(config.MaxMsgSize):
 	case !b.api.heartbeats && size > b.api.nc.MaxPayload():
-	case config.Duplicates > 0 && versionAtLeast(config.Metadata[metaVersion], 2, 12, 1):
-		c.idHeader, c.id, c.window = headerMsgID, nuid.Next(), config.Duplicates/2
+	case b.serverDeduplicates() && bounded && deadline.Sub(c.began) <= config.Duplicates:
+		c.idHeader, c.id, c.deduplicates = headerMsgID, nuid.Next(), true
 	default:
 		c.idHeader, c.id = headerCallID, nuid.Next()
 	}
 	return c
 }
 
-func (c *call) deduplicates() bool { return time.Since(c.began) < c.window }
+// serverDeduplicates reports whether retries may share a headerMsgID. Before 2.12.1, nats-server keeps the ID of a
+// message that it refuses, or rejects an ID in a batch.
+func (b *Bucket) serverDeduplicates() bool {
+	return versionAtLeast(b.settings.Load().Config.Metadata[metaVersion], 2, 12, 1)
+}
 
 // identify returns h with the call's ID. It modifies h unless that is nil.
 func (c *call) identify(h nats.Header) nats.Header {
@@ -103,7 +110,7 @@ func (c *call) refused(err error, r bucket.Refused) {
 	if c.match == nil { // the stream's last revision counts a leader's proposals, which may never be committed
 		r.Named = namedRevision(err)
 	}
-	r.Deduplicates = c.deduplicates()
+	r.Deduplicates = c.deduplicates
 	c.attempts, c.refusal, c.refusedAt = c.attempts.After(r), err, time.Now()
 	c.duplicate = c.attempts.Open && (c.duplicate || isDuplicate(err))
 	c.evidence, c.read = bucket.Evidence{}, keyRead{}
@@ -157,7 +164,8 @@ func (c *call) examine(msg storedMsg) nats.Header {
 func (c *call) examineKey(read keyRead) {
 	h := c.examine(read.msg)
 	c.read = read
-	c.follows = first(h, headerExpectedSeq) == strconv.FormatUint(c.expect, 10) && first(h, headerExpectedOf) == ""
+	c.follows = c.id != "" && first(h, headerExpectedOf) == "" && // without an ID, a rival's looks like its own
+		first(h, headerExpectedSeq) == strconv.FormatUint(c.expect, 10)
 	c.evidence.Rival = c.follows && c.expect != 0
 }
 
@@ -179,7 +187,7 @@ func (b *Bucket) complete(
 				again, failure = false, giveUp
 			}
 		}
-		resend := bucket.Resend{Deduplicates: c.deduplicates(), OnOwnKey: c.onOwnKey, Expected: c.expect}
+		resend := bucket.Resend{Deduplicates: c.deduplicates, OnOwnKey: c.onOwnKey, Expected: c.expect}
 		if again && !c.evidence.Own && c.attempts.MayResend(resend) {
 			continue
 		}
@@ -217,24 +225,32 @@ func (b *Bucket) learnFate(ctx context.Context, c *call) (bucket.Fate, error) {
 			return bucket.FateUnknown, err
 		}
 	}
-	if c.read.current { // the weakest evidence, since a message that was stored and has expired leaves no trace
+	// The read is the weakest evidence, since a message that was stored and has expired leaves no trace.
+	if stale := c.read.unproven && c.read.msg.Seq < c.expect; c.read.current && !stale {
 		c.evidence.Current, c.evidence.Revision = true, c.read.msg.Seq
 		c.evidence.Rival = c.evidence.Rival || c.follows
 	}
 	return c.attempts.Fate(c.evidence), nil
 }
 
+// checkSoleLeader outlasts ctx a little, since contending callers often reach their deadlines between two attempts.
 func (b *Bucket) checkSoleLeader(ctx context.Context, c *call) (err error) {
-	if !c.duplicate { // otherwise an attempt was accepted
-		c.evidence.SoleLeader, err = b.hadSoleLeader(ctx, bucket.Span{Began: c.began, Ended: c.refusedAt})
+	if c.duplicate { // an attempt was accepted
+		return nil
 	}
+	if ctx.Err() != nil {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), lateCheck)
+		defer cancel()
+	}
+	c.evidence.SoleLeader, err = b.hadSoleLeader(ctx, bucket.Span{Began: c.began, Ended: c.refusedAt})
 	return err
 }
 
 // readAfterMatch reads the revision at which a batch with a Match would begin. A marker would make the next Match of
 // every other writer fail.
 func (b *Bucket) readAfterMatch(ctx context.Context, c *call) error {
-	if c.match == nil || !c.deduplicates() {
+	if c.match == nil || !c.deduplicates {
 		return nil
 	}
 	msg, found, err := b.readMessage(ctx, msgGetRequest{Seq: *c.match + 1})
@@ -245,7 +261,7 @@ func (b *Bucket) readAfterMatch(ctx context.Context, c *call) error {
 
 // cancel stores a marker with the call's ID, unless an attempt is stored.
 func (b *Bucket) cancel(ctx context.Context, c *call) error {
-	for sent := 0; c.deduplicates() && b.takesMarkers(); sent++ {
+	for sent := 0; c.deduplicates && b.takesMarkers(); sent++ {
 		ack, err := b.mark(ctx, sent, nats.Header{headerMsgID: {c.id}, headerCancels: {"1"}})
 		switch {
 		case err == nil && !ack.Duplicate:
@@ -262,6 +278,10 @@ func (b *Bucket) cancel(ctx context.Context, c *call) error {
 			return nil
 		case errors.Is(err, nats.ErrConnectionClosed):
 			return err
+		case isDuplicate(err): // that would last if an older server leads by now
+			if _, err := b.readSettings(ctx); err != nil || !b.serverDeduplicates() {
+				return err
+			}
 		}
 		if backoff.Sleep(ctx, backoff.Double(writeWaitFirst, sent, writeWaitMost)) != nil {
 			return fmt.Errorf("%w: %w", ctx.Err(), err)

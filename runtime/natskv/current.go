@@ -21,7 +21,8 @@ import (
 // successor has acknowledged a write of the same client.
 //
 // While every replica follows one leader there is no deposed one, and the stream's info shows that. Otherwise a marker
-// proves a read: it expects the revision that was read, and only a leader with a majority can store it.
+// proves a read: it expects the revision that was read, and only a leader with a majority can store it. That needs
+// nats-server 2.11, and a bucket that takes markers.
 
 // headerCancels is ours, on a marker that has taken the ID of a call.
 const headerCancels = "Fold-Cancels"
@@ -38,8 +39,9 @@ type keyRead struct {
 	key    string
 	msg    storedMsg // zero if there is none
 	during bucket.Span
-	// current is true once msg is known to have been the last one at some moment since the read began.
-	current bool
+	// current is true once msg is taken to have been the last one at some moment since the read began. unproven is true
+	// if that rests only on a leader's contact with its majority just before the read.
+	current, unproven bool
 }
 
 func (b *Bucket) readKey(ctx context.Context, key string) (keyRead, error) {
@@ -105,21 +107,38 @@ func (b *Bucket) confirm(ctx context.Context, read keyRead) (keyRead, error) {
 				return read, err
 			}
 		}
-		if attempt > 0 {
-			if err := backoff.Sleep(ctx, backoff.Double(writeWaitFirst, attempt, writeWaitMost)); err != nil {
+		if attempt > 0 { // the markers of several callers can refuse each other
+			pause := backoff.Shorten(backoff.Double(writeWaitFirst, attempt, writeWaitMost))
+			if err := backoff.Sleep(ctx, pause); err != nil {
 				return read, err
 			}
 		}
 		if read, err = b.readKey(ctx, read.key); err != nil {
 			return read, err
 		}
-		// Without a proof it has to do that a leader in contact with its majority has just answered.
-		if marker != 0 && read.msg.Seq > marker || !unanimous && !b.provesKeys() {
+		switch {
+		case marker != 0 && read.msg.Seq > marker:
 			read.current = true
-			return read, nil
+		case unanimous || b.provesKeys():
+		case read.msg.Seq != 0:
+			read.current, read.unproven = true, true
+		default:
+			read.current, err = b.lacksKey(ctx, read.key)
+		}
+		if read.current || err != nil {
+			return read, err
 		}
 	}
 	return read, errNotConfirmed
+}
+
+// lacksKey reports whether a leader that is in contact with its majority has no message on the key.
+func (b *Bucket) lacksKey(ctx context.Context, key string) (bool, error) {
+	info, err := b.api.streamInfoWith(ctx, b.stream, map[string]string{"subjects_filter": b.prefix + key})
+	if err != nil {
+		return false, asBucketError(b.name, err)
+	}
+	return len(info.State.Subjects) == 0, nil
 }
 
 // expectation returns the headers of a message that is stored only if the key is still as it was read.
@@ -179,8 +198,8 @@ func (b *Bucket) ConfirmLeader(ctx context.Context) error {
 	return nil
 }
 
-// storeProof stores a marker, and returns its revision. That is 0 if the bucket takes none, and the leader's own view of
-// its followers then has to do.
+// storeProof stores a marker, and returns its revision. That is 0 if the bucket takes none. The caller then relies on
+// the leader's recent contact with a majority.
 func (b *Bucket) storeProof(ctx context.Context) (uint64, error) {
 	if !b.takesMarkers() {
 		return 0, nil

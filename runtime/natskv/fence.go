@@ -180,7 +180,7 @@ func (b *Bucket) installFence(ctx context.Context, token string, after *uint64, 
 // fenceLimitError returns an error that names the bucket limit that the record exceeded, or else err.
 func (b *Bucket) fenceLimitError(err error) error {
 	var api *APIError
-	if !errors.As(err, &api) {
+	if !errors.As(err, &api) || errors.Is(err, kv.ErrOutcomeUnknown) {
 		return err
 	}
 	no := &kv.UnsupportedError{Op: "fence", Detail: fmt.Sprintf("bucket %q has no room for the record's %d messages: %s", b.name, protocol.FenceKeys, api.Description)}

@@ -138,7 +138,7 @@ func (h *heartbeats) Remove(ctx context.Context, key string, at kv.Version, last
 	switch written, err := h.Bucket.Update(ctx, key, last, at, o); {
 	case errors.Is(err, kv.ErrConflict):
 		return nil
-	case isFull(err):
+	case isFull(err) && !errors.Is(err, kv.ErrOutcomeUnknown):
 	case err != nil || o.TTL != 0:
 		return err
 	default:

@@ -3,6 +3,7 @@ package natskv_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strconv"
 	"sync"
@@ -156,15 +157,41 @@ var twoLeaderTests = []twoLeaderTest{
 		_, err := s.writer.Update(ctx, key, nil, at, kv.PutOptions{})
 		wantOnlyUnknown(t, err)
 	}},
-	{"a refusal in a pipeline is an unknown outcome", func(t *testing.T, s *split, key string) {
+	{"a write that is too large for an ID is not taken for a rival's", func(t *testing.T, s *split, key string) {
+		at := kv.Revision(s.put(t, key, "old"))
+		s.proxy.then(answer{subject: "$KV.b." + key, reply: staleRevision, forward: true})
+		_, err := s.writer.Update(testkit.Context(t), key, make([]byte, s.nc.MaxPayload()-100), at, kv.PutOptions{})
+		wantOnlyUnknown(t, err)
+	}},
+	{"stale reads prove no conflict", func(t *testing.T, s *split, key string) {
+		s.put(t, key, "older")
+		get := fmt.Appendf(nil, `{"last_by_subj":"$KV.b.%s"}`, key)
+		older := testkit.Value(s.nc.RequestWithContext(testkit.Context(t), "$JS.API.STREAM.MSG.GET.KV_b", get))
+		at := kv.Revision(s.put(t, key, "old"))
+		s.proxy.then(answer{subject: "$KV.b." + key, reply: staleRevision, forward: true})
+		s.proxy.then(slices.Repeat([]answer{{subject: "MSG.GET", reply: string(older.Data)}}, 3)...)
+		if _, err := s.writer.Update(testkit.Context(t), key, nil, at, kv.PutOptions{}); err != nil {
+			wantOnlyUnknown(t, err)
+		}
+	}},
+	{"a lost marker is sent again", func(t *testing.T, s *split, key string) {
+		s.put(t, key, "current")
+		s.proxy.then(answer{subject: "_fold.check"})
+		_, err := s.writer.Create(testkit.Context(t), key, nil, kv.PutOptions{})
+		wantErr(t, err, kv.ErrKeyExists)
+	}},
+	{"a pipeline checks its refusals", func(t *testing.T, s *split, key string) {
 		at := kv.Revision(s.put(t, key, "old"))
 		s.put(t, key+".lost", "1")
 		s.proxy.then(answer{subject: "$KV.b." + key, reply: staleInFlight, forward: true})
 		answers := testkit.Value(s.writer.Bulk().Pipeline(testkit.Context(t), []kv.BatchOp{
-			{Kind: kv.BatchUpdate, Key: key, At: at}, {Kind: kv.BatchUpdate, Key: key + ".lost", At: at},
+			{Kind: kv.BatchUpdate, Key: key, Value: []byte("new"), At: at},
+			{Kind: kv.BatchUpdate, Key: key + ".lost", At: at},
+			{Kind: kv.BatchUpdate, Key: key + ".lost"},
 		}))
-		wantOnlyUnknown(t, answers[0].Err)
+		s.wantStoredAt(t, kv.Revision(answers[0].Revision), answers[0].Err, key, "new")
 		wantErr(t, answers[1].Err, kv.ErrNotWritten)
+		wantErr(t, answers[2].Err, kv.ErrNotWritten)
 	}},
 }
 
@@ -214,8 +241,8 @@ var deduplicationTests = []twoLeaderTest{
 		var late nats.Msg
 		s.proxy.then(answer{subject: "$KV.b." + key, reply: staleFull, keep: &late})
 		_, err := s.writer.Put(testkit.Context(t), key, []byte("late"), kv.PutOptions{})
-		if err == nil || errors.Is(err, kv.ErrOutcomeUnknown) {
-			t.Fatalf("error %v, want a definite failure", err)
+		if !s.writer.Bulk().IsFull(err) || errors.Is(err, kv.ErrOutcomeUnknown) {
+			t.Fatalf("error %v, want the refusal of a full bucket", err)
 		}
 		testkit.Value(s.nc.RequestMsgWithContext(testkit.Context(t), &late))
 		s.wantHistory(t, key)
@@ -224,8 +251,8 @@ var deduplicationTests = []twoLeaderTest{
 		s.proxy.then(answer{subject: "$KV.b." + key, reply: staleFull},
 			answer{subject: "_fold.check", reply: staleInFlight, forward: true})
 		_, err := s.writer.Put(testkit.Context(t), key, nil, kv.PutOptions{})
-		if err == nil || errors.Is(err, kv.ErrOutcomeUnknown) {
-			t.Errorf("error %v, want a definite failure", err)
+		if !s.writer.Bulk().IsFull(err) || errors.Is(err, kv.ErrOutcomeUnknown) {
+			t.Errorf("error %v, want the refusal of a full bucket", err)
 		}
 	}},
 	{"a batch is stored once", func(t *testing.T, s *split, key string) {
@@ -298,6 +325,43 @@ func TestServersContendingWritersGetConflicts(t *testing.T) {
 			t.Errorf("%d messages are stored for %d increments, want no marker", got, added.Load())
 		}
 	})
+}
+
+func TestADeadlineBetweenAttemptsIsNoUnknownOutcome(t *testing.T) {
+	t.Parallel()
+	r := replicated(t, natstest.NewCluster(t, 3).Servers[0].URL())
+	p := newProxyOn(t, r, r.nc)
+	b := testkit.Value(natskv.Bind(testkit.Context(t), p.js, "b", natskv.BucketConfig{}))
+	at := kv.Revision(r.put(t, "k", "1"))
+	// Real time: the check after the deadline is brief, so a busy machine may miss it.
+	testkit.Eventually(t, "the write has a definite outcome", func() bool {
+		ctx, cancel := context.WithCancel(testkit.Context(t))
+		defer cancel()
+		p.then(answer{subject: "$KV.b.k", reply: staleRevision}, answer{subject: "MSG.GET", before: cancel})
+		_, err := b.Update(ctx, "k", nil, at, kv.PutOptions{})
+		return errors.Is(err, context.Canceled) && !errors.Is(err, kv.ErrOutcomeUnknown)
+	})
+}
+
+func TestReadsAreConfirmedWhileAReplicaIsDown(t *testing.T) {
+	t.Parallel()
+	leader, followers := replicatedOn(t, natstest.Newest)
+	r := rigOn(t, natskv.ConnectOptions{URL: leader.URL()}, natskv.BucketConfig{})
+	followers[0].Kill()
+	testkit.Eventually(t, "the leader misses a replica", func() bool {
+		_, err := r.bucket.Info(testkit.Context(t))
+		return err == nil && r.bucket.Bulk().MayHaveTwoLeaders()
+	})
+	var wg sync.WaitGroup
+	for range 32 {
+		wg.Go(func() {
+			e, err := bucket.CurrentEntry(testkit.Context(t), r.bucket, "first")
+			if err != nil || string(e.Value) != "1" {
+				t.Errorf("read %q, %v; want 1", e.Value, err)
+			}
+		})
+	}
+	wg.Wait()
 }
 
 func increment(ctx context.Context, b kv.Bucket, key string) error {

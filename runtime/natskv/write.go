@@ -87,8 +87,7 @@ func expectAt(key string, at kv.Version) precondition {
 	}
 }
 
-// write stores op under the fence in op.Put, retrying until it is stored or fails permanently. A wrong-sequence error can be
-// spurious, so it counts as a conflict only if a read from the leader shows another revision. One message checks either
+// write stores op under the fence in op.Put, retrying until it is stored or fails permanently. One message checks either
 // its own key or the fence record, not both.
 func (b *Bucket) write(ctx context.Context, name string, op kv.BatchOp) (kv.Version, error) {
 	fence, err := b.fenceToExpect(ctx, op.Put.Fence)
@@ -118,10 +117,7 @@ func (b *Bucket) prepareForRaces(ctx context.Context, op *kv.BatchOp) error {
 	if c.Replicas <= 1 || b.api.heartbeats || !isConditional(op) {
 		return nil
 	}
-	if levelOfVersion(c.Metadata[metaVersion]) != levelMessageTTL {
-		return nil
-	}
-	if b.recentSettings() != nil && b.api.reach.unanimity().Holds() {
+	if levelOfVersion(c.Metadata[metaVersion]) != levelMessageTTL || b.recentSettings() != nil {
 		return nil
 	}
 	_, err := b.readSettings(ctx)
@@ -142,7 +138,7 @@ func (b *Bucket) admit(ctx context.Context, key string, o kv.PutOptions) (*Bucke
 
 // writeAt is write for an open bucket. It allows reserved keys.
 func (b *Bucket) writeAt(ctx context.Context, op, key string, value []byte, h nats.Header, decide precondition, fence uint64) (kv.Version, error) {
-	return b.writeAs(ctx, b.newCall(op, key, messageSize(h, value)), value, h, decide, fence)
+	return b.writeAs(ctx, b.newCall(ctx, op, key, messageSize(h, value)), value, h, decide, fence)
 }
 
 // writeAs makes the attempts of a call that is one message.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/fold/bulk"
 	"github.com/typedfold/fold/internal/fold/owners"
 	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/runtime/kv"
@@ -35,7 +36,7 @@ type comparison struct {
 	others map[string]Stored // the keys that are under a pruned prefix, have a wanted unique value, or are twins of a wanted row
 }
 
-// Make reads the bucket, or a mirror's origin, and returns the differences. It writes nothing, and retains the rows' values.
+// Make reads the bucket, or a mirror's origin, and returns the differences. It writes no row, and retains the rows' values.
 func Make(ctx context.Context, b kv.Bucket, r Request) (*Plan, error) {
 	w, err := newWanted(r)
 	if err != nil {
@@ -132,7 +133,9 @@ func (c *comparison) toRead() (prefixes, keys []string) {
 		}
 		shared[t] = key
 	}
-	if len(keys) > fewKeys && uint64(len(keys))*listedPerRead > c.plan.Log.Subjects {
+	b, isNATS := c.plan.bucket.(bulk.Bucket)
+	needMarkers := isNATS && b.Bulk().MayHaveTwoLeaders() // a listing needs none, since it waits for the leader's head
+	if len(keys) > fewKeys && (needMarkers || uint64(len(keys))*listedPerRead > c.plan.Log.Subjects) {
 		prefixes, keys = slices.AppendSeq(prefixes, maps.Values(shared)), nil
 	}
 	return slices.AppendSeq(prefixes, maps.Keys(ofTwins)), keys

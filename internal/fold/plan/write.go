@@ -81,6 +81,7 @@ func (p *Plan) Write(ctx context.Context, o WriteOptions) (Result, error) {
 	case err == nil:
 		return r, nil
 	case r.Unknown > 0:
+		err = bucket.Unclassified(err)
 		return r, fmt.Errorf("wrote %d of %d changes, %w for %d more: %w", r.Written, len(p.Changes), kv.ErrOutcomeUnknown, r.Unknown, err)
 	}
 	return r, fmt.Errorf("wrote %d of %d changes: %w", r.Written, len(p.Changes), err)

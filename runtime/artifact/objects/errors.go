@@ -11,7 +11,7 @@ import (
 var (
 	// ErrNotFound means that the object or pointer does not exist.
 	ErrNotFound = errors.New("not found")
-	// ErrConflict means that the pointer did not match the expected token. Nothing was stored.
+	// ErrConflict means that the pointer did not match the expected token. The value is not in place.
 	ErrConflict = errors.New("another pointer stands there")
 	// ErrUnsupported means that the store lacks conditional writes or does not enforce them.
 	ErrUnsupported = errors.New("no atomic conditional write")

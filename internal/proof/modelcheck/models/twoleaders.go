@@ -86,7 +86,6 @@ const (
 	tlOnce      = "a call is stored at most once"
 	tlNever     = "a call that fails is not stored, now or later"
 	tlTrue      = "a call that succeeds is stored"
-	tlDecided   = "with one leader, a refused call has a definite outcome"
 	tlRecovered = "a call that a deposed leader has refused succeeds"
 )
 
@@ -280,9 +279,6 @@ func (w *tlWorld) model() modelcheck.Model[tlState, tlAction] {
 			modelcheck.Always(tlOnce, func(s tlState) bool { return stored(s) <= 1 }),
 			modelcheck.Always(tlNever, func(s tlState) bool { return s.answer != tlNotStored || stored(s) == 0 }),
 			modelcheck.Always(tlTrue, func(s tlState) bool { return s.answer != tlSuccess || stored(s) > 0 }),
-			modelcheck.Always(tlDecided, func(s tlState) bool {
-				return !s.evidence.SoleLeader || s.attempts.Fate(s.evidence) != bucket.FateUnknown
-			}),
 			modelcheck.Sometimes(tlRecovered, func(s tlState) bool {
 				return s.answer == tlSuccess && s.hadTwo && s.attempts.Open
 			}),

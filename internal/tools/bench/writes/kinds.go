@@ -147,6 +147,13 @@ func kindsOf[K fold.Key, V proto.Message](
 			}
 		}
 	}
+	// onOne gives all callers the same row.
+	onOne := func(f rowWrite) func(int) write {
+		return func(int) write {
+			shared := prepare(1, 0, put)[0]
+			return func(ctx context.Context, _ int) error { return f(ctx, shared) }
+		}
+	}
 	// onPrepared uses up a row for each write.
 	onPrepared := func(store, f rowWrite) func(int) write {
 		return func(callers int) write {
@@ -166,6 +173,7 @@ func kindsOf[K fold.Key, V proto.Message](
 		"recreate":  {"`Create` over a deleted row", onPrepared(putAndRemove, create)},
 		"update":    {"`Update`", onOwn(update)},
 		"mutate":    {"`Mutate`", onOwn(mutate)},
+		"counter":   {"`Mutate` of one row by all", onOne(mutate)},
 		"mix":       {"`Put` and `Update` in turn", onOwn(put, update)},
 		"delete":    {"`Delete`", onPrepared(put, remove)},
 		"delete-at": {"`Delete` with `fold.At`", onPrepared(put, removeAt)},

@@ -1,4 +1,4 @@
-// Command writes measures a node's writes a second, from several callers that each have keys of their own.
+// Command writes measures a node's writes a second, from several callers. Most have keys of their own.
 // Each table has new servers, with files in $TMPDIR. The node is connected to the primary of its bucket.
 package main
 
@@ -24,7 +24,7 @@ import (
 )
 
 const (
-	allOps   = "put,create,recreate,update,mutate,mix,delete,delete-at,batch,bare-batch"
+	allOps   = "put,create,recreate,update,mutate,counter,mix,delete,delete-at,batch,bare-batch"
 	allModes = "plain,fence,session"
 	bucket   = "writes"
 )

@@ -9,11 +9,18 @@ import "time"
 type Attempts struct {
 	// Open is true if a refused attempt may be stored, now or later.
 	Open bool
-	// expected is the condition of the last attempt, and creates is true if any attempt expected a key to be absent.
+	// expected is the highest revision that an attempt expected, and creates is true if any expected no message.
 	expected uint64
 	creates  bool
 	// clearAt is a later revision of the key, at which none was stored, or 0.
 	clearAt uint64
+	// mixed is true if attempts with different conditions may be stored.
+	mixed bool
+}
+
+// supersededBy reports whether an attempt that expects a revision leaves no other condition to account for.
+func (a Attempts) supersededBy(expected uint64) bool {
+	return expected == a.expected || expected == a.clearAt && expected != 0
 }
 
 // Refused is a stream leader's refusal of one attempt.
@@ -32,8 +39,9 @@ type Refused struct {
 // A key never returns to an earlier revision, so a refusal that names a later one holds on every later leader. But an
 // earlier attempt may be what moved the key, and a key can become absent again.
 func (a Attempts) After(r Refused) Attempts {
-	next := Attempts{Open: true, expected: r.Expected, creates: r.Creates || a.Open && a.creates}
-	if r.Named <= r.Expected || a.Open && !r.Deduplicates {
+	next := Attempts{Open: true, expected: max(r.Expected, a.expected), creates: r.Creates || a.Open && a.creates}
+	next.mixed = a.Open && (a.mixed || !a.supersededBy(r.Expected))
+	if r.Named <= next.expected || a.Open && !r.Deduplicates {
 		return next
 	}
 	if !next.creates {
@@ -54,7 +62,7 @@ type Resend struct {
 
 // MayResend reports whether at most one of the attempts so far and the next one can be stored.
 func (a Attempts) MayResend(r Resend) bool {
-	return !a.Open || r.Deduplicates || r.OnOwnKey && (r.Expected == a.expected || r.Expected == a.clearAt && r.Expected != 0)
+	return !a.Open || r.Deduplicates || r.OnOwnKey && a.supersededBy(r.Expected)
 }
 
 // Fate is the outcome of a call's attempts.
@@ -77,7 +85,7 @@ type Evidence struct {
 	SoleLeader bool
 	// Cancelled is true if a marker with the call's ID is stored. An attempt would be a duplicate of it.
 	Cancelled bool
-	// Rival is true if another call's message was read that directly follows the revision which the attempts expect.
+	// Rival is true if another call's message was read that directly follows the last attempt's expected revision.
 	Rival bool
 	// Current is true if the call writes one key on condition of its revision, and a read of that key is confirmed to
 	// be no older than the last refusal. Revision is the result of that read, or 0 for no message. It proves nothing
@@ -92,9 +100,11 @@ func (a Attempts) Fate(e Evidence) Fate {
 	switch {
 	case e.Own:
 		return FateStored
-	case !a.Open, e.SoleLeader, e.Cancelled, e.Rival:
+	case !a.Open, e.SoleLeader, e.Cancelled, e.Rival && !a.mixed:
 		return FateAbsent
-	case e.Current && (e.Revision < a.expected && !a.creates || e.Revision == a.clearAt && e.Revision != 0):
+	case e.Current && e.Revision < a.expected && !a.creates && !a.mixed:
+		return FateAbsent
+	case e.Current && e.Revision == a.clearAt && e.Revision != 0:
 		return FateAbsent
 	}
 	return FateUnknown

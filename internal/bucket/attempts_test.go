@@ -38,6 +38,10 @@ func TestFateOfRefusedAttempts(t *testing.T) {
 		{"a sole leader", refusals{busy}, bucket.Evidence{SoleLeader: true}, bucket.FateAbsent},
 		{"a marker", refusals{busy}, bucket.Evidence{Cancelled: true}, bucket.FateAbsent},
 		{"a rival", refusals{busy}, bucket.Evidence{Rival: true}, bucket.FateAbsent},
+		{"a rival of the second condition", refusals{{Creates: true}, {Expected: 7, Deduplicates: true}},
+			bucket.Evidence{Rival: true}, bucket.FateUnknown},
+		{"an earlier attempt that expects more", refusals{exists, {Expected: 9}, {Expected: 7, Named: 9, Deduplicates: true}},
+			at(9), bucket.FateUnknown},
 		{"its own message", refusals{later}, bucket.Evidence{Own: true, Rival: true}, bucket.FateStored},
 	} {
 		var a bucket.Attempts

@@ -40,8 +40,8 @@ func TestFateOfRefusedAttempts(t *testing.T) {
 		{"a rival", refusals{busy}, bucket.Evidence{Rival: true}, bucket.FateAbsent},
 		{"a rival of the second condition", refusals{{Creates: true}, {Expected: 7, Deduplicates: true}},
 			bucket.Evidence{Rival: true}, bucket.FateUnknown},
-		{"an earlier attempt that expects more", refusals{exists, {Expected: 9}, {Expected: 7, Named: 9, Deduplicates: true}},
-			at(9), bucket.FateUnknown},
+		{"an earlier attempt that expects more",
+			refusals{exists, {Expected: 9}, {Expected: 7, Named: 9, Deduplicates: true}}, at(9), bucket.FateUnknown},
 		{"its own message", refusals{later}, bucket.Evidence{Own: true, Rival: true}, bucket.FateStored},
 	} {
 		var a bucket.Attempts

@@ -126,7 +126,8 @@ func (b *Bucket) refusedBy2120(op string) error {
 // find out what was stored.
 func (b *Bucket) send(ctx, lookup context.Context, s *batchWrite) (kv.Version, error) {
 	var size int64
-	if op := &s.batch.Ops[0]; s.lead() == 0 {
+	if s.lead() == 0 {
+		op := &s.batch.Ops[0]
 		size = messageSize(opHeader(op), op.Value)
 	}
 	c := b.newCall(ctx, s.name, "", size)

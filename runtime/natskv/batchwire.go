@@ -26,8 +26,9 @@ const (
 	// headerBatchPlace is ours: "2/5" on the second of five messages. A mirror keeps it, and removes the server's headers.
 	headerBatchPlace   = "Fold-Batch"
 	headerExpectedLast = "Nats-Expected-Last-Sequence"
-	// headerMsgID is the ID by which the server drops duplicates; see call. It also keeps a batch from nats-server 2.12.0,
-	// the only release that refuses this header in a batch. The server that would commit the batch decides, so the
+	// headerMsgID is the ID by which the server drops duplicates; see call. It also keeps a batch from nats-server
+	// 2.12.0, the only release that refuses this header in a batch. The server that would commit the batch decides, so
+	// the
 	// versions of the others don't matter, nor does a change of the leader.
 	headerMsgID = "Nats-Msg-Id"
 

@@ -164,7 +164,8 @@ func (p *pipeline) publish(ctx context.Context, i int, subject string) error {
 	}
 	h := opHeader(op)
 	fenceCheck{}.set(p.b, h, op.At.Seq())
-	c := p.b.newCall(context.Background(), "write", op.Key, messageSize(h, op.Value)) // no deadline, so no deduplication
+	// Without a deadline, the call is not deduplicated.
+	c := p.b.newCall(context.Background(), "write", op.Key, messageSize(h, op.Value))
 	c.onOwnKey, c.expect, p.calls[i] = true, op.At.Seq(), c
 	h = c.identify(h)
 	switch err := p.b.api.nc.PublishMsg(&nats.Msg{Subject: subject, Reply: p.inbox + strconv.Itoa(i), Header: h, Data: op.Value}); {

@@ -169,8 +169,8 @@ func (c *call) examineKey(read keyRead) {
 	c.evidence.Rival = c.follows && c.expect != 0
 }
 
-// complete makes attempts until one is stored or the call fails. attempt sends the call's messages once, and returns the
-// revision of the last. With an error, it reports whether another attempt may succeed.
+// complete makes attempts until one is stored or the call fails. attempt sends the call's messages once, and returns
+// the revision of the last. With an error, it reports whether another attempt may succeed.
 func (b *Bucket) complete(
 	ctx context.Context, c *call, attempt func() (seq uint64, again bool, err error),
 ) (kv.Version, error) {

@@ -92,7 +92,8 @@ func (b *Bucket) confirm(ctx context.Context, read keyRead) (keyRead, error) {
 	var marker uint64 // any message after it was written during this call
 	for attempt := range writeAttempts {
 		sole, err := b.hadSoleLeader(ctx, read.during)
-		if read.current = sole; sole || err != nil {
+		read.current = sole
+		if sole || err != nil {
 			return read, err
 		}
 		unanimous := b.api.reach.unanimity().Holds() // the next read then needs no marker
@@ -245,14 +246,17 @@ func (b *Bucket) noteMarkerRefused(err error) bool {
 }
 
 // writeCheck writes a check key. Storing that twice does no harm, so it is sent again when no answer comes.
-func (b *Bucket) writeCheck(ctx context.Context, op string, value []byte, h nats.Header, fence uint64) (kv.Version, error) {
+func (b *Bucket) writeCheck(
+	ctx context.Context, op string, value []byte, h nats.Header, fence uint64,
+) (kv.Version, error) {
 	key := kv.CheckKey(int(b.checks.Load() % protocol.FenceKeys))
 	for wait := resendEvery; ; wait += writeWaitMost { // grows, for a leader that is only slow
 		try, cancel := context.WithTimeout(ctx, wait)
 		marker := &call{retries: retries{op: op, key: key}, repeatable: true}
 		v, err := b.writeAs(try, marker, value, h, atAny, fence)
 		cancel()
-		lost := errors.Is(err, context.DeadlineExceeded) || errors.Is(err, nats.ErrDisconnected) || errors.Is(err, errLeaderChanged)
+		lost := errors.Is(err, context.DeadlineExceeded) || errors.Is(err, nats.ErrDisconnected) ||
+			errors.Is(err, errLeaderChanged)
 		if !lost || backoff.Sleep(ctx, writeWaitFirst) != nil {
 			return v, err
 		}

@@ -124,7 +124,8 @@ var twoLeaderTests = []twoLeaderTest{
 	}},
 	{"a current revision gets no conflict", func(t *testing.T, s *split, key string) {
 		at := kv.Revision(s.put(t, key, "old"))
-		s.proxy.then(answer{subject: "$KV.b." + key, reply: staleRevision}, answer{subject: "MSG.GET", reply: staleRead})
+		s.proxy.then(answer{subject: "$KV.b." + key, reply: staleRevision},
+			answer{subject: "MSG.GET", reply: staleRead})
 		v, err := s.writer.Update(testkit.Context(t), key, []byte("new"), at, kv.PutOptions{})
 		s.wantStoredAt(t, v, err, key, "new")
 	}},

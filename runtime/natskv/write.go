@@ -87,8 +87,8 @@ func expectAt(key string, at kv.Version) precondition {
 	}
 }
 
-// write stores op under the fence in op.Put, retrying until it is stored or fails permanently. One message checks either
-// its own key or the fence record, not both.
+// write stores op under the fence in op.Put, retrying until it is stored or fails permanently. One message checks
+// either its own key or the fence record, not both.
 func (b *Bucket) write(ctx context.Context, name string, op kv.BatchOp) (kv.Version, error) {
 	fence, err := b.fenceToExpect(ctx, op.Put.Fence)
 	if err != nil {
@@ -192,11 +192,13 @@ func (b *Bucket) recheckOwnKey(ctx context.Context, c *call, decide precondition
 	if err != nil {
 		return rereadError(c.key, err)
 	}
-	if c.examineKey(read); c.evidence.Own {
+	c.examineKey(read)
+	if c.evidence.Own {
 		return nil
 	}
 	expect, err := b.decideOn(ctx, &read, decide, c.expect)
-	if c.examineKey(read); err == nil {
+	c.examineKey(read)
+	if err == nil {
 		c.expect, c.corrected = expect, expect != c.expect
 	}
 	return err

@@ -20,8 +20,8 @@ type Log interface {
 	Origin(ctx context.Context) (kv.Bucket, error)
 	// MaxBatch returns the most messages of an atomic batch.
 	MaxBatch() int
-	// MayHaveTwoLeaders reports whether a replica was unreachable at the last call of Info. Confirming a read of one key
-	// then takes a write.
+	// MayHaveTwoLeaders reports whether a replica was unreachable at the last call of Info. Confirming a read of one
+	// key then takes a write.
 	MayHaveTwoLeaders() bool
 	// IsDisconnect reports whether a request failed because the connection broke.
 	IsDisconnect(err error) bool

@@ -36,7 +36,8 @@ type comparison struct {
 	others map[string]Stored // the keys that are under a pruned prefix, have a wanted unique value, or are twins of a wanted row
 }
 
-// Make reads the bucket, or a mirror's origin, and returns the differences. It writes no row, and retains the rows' values.
+// Make reads the bucket, or a mirror's origin, and returns the differences. It writes no row, and retains the rows'
+// values.
 func Make(ctx context.Context, b kv.Bucket, r Request) (*Plan, error) {
 	w, err := newWanted(r)
 	if err != nil {

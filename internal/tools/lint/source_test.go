@@ -15,7 +15,8 @@ import (
 // programs lists the folders of programs, which may print, exit and log.
 var programs = []string{
 	"cmd", "examples", "internal/tools/bench", "internal/tools/demo", "internal/proof/modelcheck", "internal/proof/dst",
-	"internal/proof/crash", "internal/proof/streamchaos/cmd", "internal/proof/life/cmd", "internal/proof/partitions/cmd",
+	"internal/proof/crash", "internal/proof/streamchaos/cmd", "internal/proof/life/cmd",
+	"internal/proof/partitions/cmd",
 	"internal/tools/optiondoc", "internal/tools/release", "internal/tools/luck", "internal/tools/suite/cmd",
 }
 

@@ -8,8 +8,9 @@ import (
 )
 
 // The two-leaders model has one call that writes under a condition on one key, which is its own or that of a fence. A
-// deposed leader gets each of its messages too, and may refuse it from a stale log. The current leader's copy is delayed
-// without limit, and the writer takes the first reply. A rival writes the key meanwhile, and reads may be stale.
+// deposed leader gets each of its messages too, and may refuse it from a stale log. The current leader's copy is
+// delayed without limit, and the writer takes the first reply. A rival writes the key meanwhile, and reads may be
+// stale.
 //
 // The writer may take any step that package bucket allows, so the model does not depend on the order that natskv uses.
 //

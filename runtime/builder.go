@@ -38,6 +38,8 @@ type Builder struct {
 	sink     *tableSink // set by open
 	// createBucket creates the bucket again, or is nil if the fold may not.
 	createBucket func(context.Context) error
+	// adopted is the result of adoptionReport.
+	adopted *RepairReport
 	// refoldRows is the number of rows that a migration checks per batch.
 	refoldRows int
 	// wholeSchema is true if a Binder registers every table, so that some may lie outside the scope.
@@ -195,6 +197,7 @@ func (b *Builder) start(ctx context.Context) (_ *Fold, err error) {
 		return nil, fmt.Errorf("start fold of bucket %q: %w", b.name, err)
 	}
 	cfg := f.followerConfig(b.bucket, b.bucket)
+	cfg.Adopted = b.adopted
 	f.sink.describeMirrored(&cfg)
 	f.describeTransient(&cfg, b.createBucket)
 	f.describeTrimmed(&cfg)

@@ -126,6 +126,7 @@ func (f *Fold) removeLeftovers(c erase.Class) (err error) {
 			err = errors.Join(err, artifact.CleanStages(dir))
 		}
 	}
+	err = errors.Join(err, os.RemoveAll(filepath.Join(path, layout.ArtifactsFolder, layout.DownloadFolder)))
 	aside := filepath.Join(path, layout.AsideFolder)
 	if c != erase.Urgent || !isDir(aside) {
 		return err

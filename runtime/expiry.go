@@ -64,6 +64,13 @@ func (f *Fold) Unconfirmed(ctx context.Context) iter.Seq2[string, error] {
 func (f *Fold) describeTransient(cfg *follower.Config, createBucket func(context.Context) error) {
 	owned := f.ownedTables()
 	cfg.Tables.NamesSession = func(u *kv.Update) bool { return owners.IsSession(ownerOf(owned, u)) }
+	var prefixes []string
+	for _, t := range f.sink.tables {
+		if !t.lasting() {
+			prefixes = append(prefixes, t.Schema.Prefix())
+		}
+	}
+	cfg.Tables.Transient, _ = kv.Prefixes(prefixes...) // after an error it is all keys, which covers them too
 	if len(f.sink.tables) == 0 || slices.ContainsFunc(f.sink.tables, (*table).lasting) {
 		return
 	}

@@ -44,7 +44,8 @@ type BatchOptions struct {
 	// 50,000 and 32 MiB. Within those bounds, a batch is a twentieth of the backlog, or Max if that is more.
 	BulkMax      int
 	BulkMaxBytes int
-	// Window, if not 0, keeps a batch open for that long or until it has Max updates.
+	// Window, if not 0, keeps a batch open for that long or until it has Max updates. A write that waits for
+	// the fold ends it.
 	Window time.Duration
 	// Queue is how many received updates may wait for a batch; default Max.
 	Queue int
@@ -203,7 +204,8 @@ type RebuildProgress struct {
 	Table string
 	// Index names the indexes built in this pass, joined by commas. It is empty while rows are rechecked.
 	Index string
-	// Done and Total are rows.
+	// Done and Total are rows. Done includes those of an interrupted start. For a large table, Total is an estimate
+	// until the last call.
 	Done, Total uint64
 }
 

@@ -65,14 +65,21 @@ func refusingHook(text string) runtime.TableOption {
 	}})
 }
 
-// start starts the release on a store, and waits until it has caught up.
-func (r itemRelease) start(t *testing.T, codec string, b rig.Backend, dir string, log *kvtest.Log, o rig.RunOptions) *rig.FoldRun {
-	t.Helper()
+func (r itemRelease) schema(t *testing.T, codec string) *rig.ItemSchema {
 	text := r.more + fmt.Sprintf(rig.ItemTable, `value: `+codec+` index: {name: "by_n" fields: "n"} `+r.options)
 	if r.proto2 {
 		text = strings.NewReplacer("string ", "optional string ", "uint32 ", "optional uint32 ").Replace(text)
 	}
-	s := rig.ItemOf(t, t.Name(), strings.Replace(strings.TrimSuffix(text, "}\n")+r.fields+"}\n", r.edit[0], r.edit[1], 1))
+	text = strings.TrimSuffix(text, "}\n") + r.fields + "}\n"
+	return rig.ItemOf(t, t.Name(), strings.Replace(text, r.edit[0], r.edit[1], 1))
+}
+
+// start starts the release on a store, and waits until it has caught up.
+func (r itemRelease) start(
+	t *testing.T, codec string, b rig.Backend, dir string, log *kvtest.Log, o rig.RunOptions,
+) *rig.FoldRun {
+	t.Helper()
+	s := r.schema(t, codec)
 	o.Table = append(o.Table, runtime.WithValidator(ruleInOption{}))
 	if r.validator != nil {
 		o.Table = append(o.Table, runtime.WithValidator(r.validator))

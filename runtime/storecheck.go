@@ -3,6 +3,7 @@ package fold
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"reflect"
@@ -13,6 +14,7 @@ import (
 	"github.com/typedfold/fold/internal/capability"
 	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/row/migrate"
+	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/repair"
@@ -38,6 +40,10 @@ func (b *Builder) checkStore(ctx context.Context, k *tableSink) error {
 		return err
 	}
 	m := migrate.Migration{Store: s, Tables: migrationTables(b.tables), Log: b.o.Logger, OnProgress: b.onProgress, BatchRows: b.refoldRows}
+	if b.adopted, err = adoptionReport(s); err != nil {
+		return err
+	}
+	m.Adopted = b.adopted != nil
 	scans, conflicts, err := m.Begin(ctx, missing)
 	if err := cmp.Or(err, schemaErrors(conflicts)); err != nil {
 		return err
@@ -55,6 +61,17 @@ func (b *Builder) checkStore(ctx context.Context, k *tableSink) error {
 		}
 	}
 	return b.recordSecrets(ctx)
+}
+
+// adoptionReport returns the report of the repair that has made the store from an artifact, until a start has ended.
+func adoptionReport(g store.Getter) (*repair.Report, error) {
+	text, err := layout.Adopted(g)
+	if text == nil || err != nil {
+		return nil, err
+	}
+	r := new(repair.Report)
+	_ = json.Unmarshal(text, r) // it is only shown
+	return r, nil
 }
 
 // checkLabels compares the store's bucket and scope with the fold's. It returns the ops that record those which the store lacks.
@@ -85,7 +102,26 @@ func (k *tableSink) fits(artifact store.Snapshot) (repair.Fit, error) {
 	if fit.Refused == nil && dropped != "" {
 		fit.Refused = fmt.Errorf("its table %s drops the rows that age out, which this fold keeps", dropped)
 	}
+	if err == nil && fit.Refused == nil && capability.Of(k.store).Adopt != nil {
+		fit.Adoptable, err = k.mayAdopt(artifact)
+	}
 	return fit, err
+}
+
+// mayAdopt reports whether a start on an artifact's files ends with the rows that a restore would give.
+func (k *tableSink) mayAdopt(artifact store.Snapshot) (bool, error) {
+	for _, t := range k.tables {
+		if t.hooks.apply != nil || t.hooks.load != nil { // they get each row once, and may reject it
+			return false, nil
+		}
+		// An exporter that does not know a field to be secret may have its purged values in the files.
+		known, err := store.Meta(artifact, rowcodec.MetaSecret+string(t.Schema.Message))
+		if err != nil || t.HasSecrets() && string(known) != t.SecretFilter() {
+			return false, err
+		}
+	}
+	halts, err := migrate.MayHalt(context.Background(), artifact, migrationTables(k.tables))
+	return !halts, err
 }
 
 func schemaErrors(conflicts []migrate.Conflict) error {

@@ -312,6 +312,7 @@ func (f *Fold) awaitWrite(ctx context.Context, last uint64, wait func(context.Co
 			return nil
 		}
 	}
+	defer f.follower.SkipWindows(ctx)()
 	for began := time.Now(); ; {
 		step, cancel := context.WithTimeout(ctx, writtenStep)
 		err := wait(step)

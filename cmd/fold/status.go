@@ -16,6 +16,7 @@ import (
 	"github.com/typedfold/fold/internal/fold/condition"
 	"github.com/typedfold/fold/internal/fold/owners"
 	"github.com/typedfold/fold/internal/node/problem"
+	share "github.com/typedfold/fold/internal/store/progress"
 	"github.com/typedfold/fold/internal/sys/statuspage"
 	"github.com/typedfold/fold/runtime/foldhttp"
 	"github.com/typedfold/fold/runtime/kv"
@@ -104,6 +105,9 @@ func sleep(ctx context.Context, d time.Duration) bool {
 
 // state describes a target that has no running fold.
 func (t *target) state() string {
+	if t.Starting != nil {
+		return "starting"
+	}
 	if t.Kind == targetStore && t.Store == nil {
 		return "no socket"
 	}
@@ -124,6 +128,9 @@ func (t *target) print(out io.Writer) {
 	fmt.Fprintf(w, "%s: %s\n", cli.Cell(t.Target), t.state())
 	cli.Line(w, "  problem", t.Error)
 	cli.Line(w, "  hint", t.Hint)
+	if s := t.Starting; s != nil {
+		cli.Line(w, "  progress", s.Work+": "+share.Text(s.Percent, s.Left))
+	}
 	if s := t.Store; s != nil {
 		cli.Line(w, "  bucket", orNone(s.Bucket))
 		cli.Line(w, "  cursor", s.Cursor.String())
@@ -192,6 +199,11 @@ func (t *target) printFold(out io.Writer, f *foldhttp.FoldReport) {
 		}
 		cli.Line(w, "  table", fmt.Sprintf("%s: %s%d rejected; since the start %s, %d removed",
 			table.Name, rows, table.RejectedKeys, plural(table.Updates, "update"), table.Removed))
+	}
+	if p := f.Progress; p != nil && p.Left != 0 {
+		cli.Line(w, "  progress", p.Stage+": "+share.Text(p.Percent, p.Left))
+	} else if p != nil {
+		cli.Line(w, "  progress", p.Stage)
 	}
 	if r := f.Repair; r != nil && r.Error == "" {
 		cli.Line(w, "  last repair", fmt.Sprintf("%s (%s) %s ago: %s", r.Plan, r.Cause, elapsed(r.Ended, now), changes(r)))

@@ -7,11 +7,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/testkit"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/foldhttp"
 	"github.com/typedfold/fold/runtime/repair"
 	"github.com/typedfold/fold/runtime/store/logstore"
+	"github.com/typedfold/fold/runtime/store/pebblestore"
 )
 
 func TestEveryPathOfALogStoreReachesItsFold(t *testing.T) {
@@ -55,4 +57,18 @@ func TestViewsOfAReplacedLog(t *testing.T) {
 	if n := strings.Count(page.Body.String(), "repair refused"); n != 1 {
 		t.Errorf("the page has the error %d times", n)
 	}
+}
+
+func TestStatusOfANodeThatIsStarting(t *testing.T) {
+	dir := t.TempDir()
+	s := testkit.Value(pebblestore.Open(dir, pebblestore.Options{BallastBytes: -1}))
+	state := `{"work":"building the indexes of table Route","percent":40,"left_ns":90000000000}`
+	testkit.Must(t, os.WriteFile(filepath.Join(dir, layout.ProgressFile), []byte(state), 0o600))
+	r := run(t, nil, "status", dir)
+	holdsAll(t, r.out, ": starting", "building the indexes of table Route: 40%, about 1m30s left")
+	if r.code != 1 {
+		t.Errorf("exit code %d, want 1", r.code)
+	}
+	testkit.Must(t, s.Close()) // as if it was killed
+	holdsAll(t, run(t, nil, "status", dir).out, ": not running")
 }

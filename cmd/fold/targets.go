@@ -15,11 +15,13 @@ import (
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/node/place"
 	"github.com/typedfold/fold/internal/row/rowcodec"
+	share "github.com/typedfold/fold/internal/store/progress"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/foldhttp"
 	"github.com/typedfold/fold/runtime/repair"
 	"github.com/typedfold/fold/runtime/schema"
+	"github.com/typedfold/fold/runtime/store"
 )
 
 // pollInterval is the pause between two requests while a command waits for a fold.
@@ -42,6 +44,8 @@ type target struct {
 	Store  *storeSummary    `json:"store,omitempty"`
 	Error  string           `json:"error,omitempty"`
 	Hint   string           `json:"hint,omitempty"`
+	// Starting is set for a store on which a process is starting, while that works on a whole table.
+	Starting *share.State `json:"starting,omitempty"`
 	// Rejected has the first rejections.
 	Rejected []foldhttp.RejectedKey `json:"rejected,omitempty"`
 
@@ -153,9 +157,15 @@ func (t *target) read(ctx context.Context, arg string, openStopped bool) (err er
 	}
 	t.Kind, t.code = targetStore, cli.ExitFailed
 	if !openStopped {
+		t.Starting = place.Starting(dir)
 		return nil
 	}
 	t.Store, err = t.summarize(ctx, place.Find(ctx, dir))
+	if errors.Is(err, store.ErrLocked) {
+		if t.Starting = place.Starting(dir); t.Starting != nil {
+			return nil
+		}
+	}
 	return err
 }
 

@@ -1,11 +1,13 @@
 package capability
 
 import (
+	"context"
 	"reflect"
 
 	"github.com/typedfold/fold/internal/store/erase"
 	"github.com/typedfold/fold/internal/store/groups"
 	"github.com/typedfold/fold/internal/store/layout"
+	"github.com/typedfold/fold/internal/store/progress"
 	"github.com/typedfold/fold/internal/store/turns"
 	"github.com/typedfold/fold/internal/sys/budget"
 	"github.com/typedfold/fold/runtime/store"
@@ -27,6 +29,11 @@ type Store struct {
 	Scratch string
 	// Room returns an error if commits would be refused once that directory has so many more bytes.
 	Room func(size uint64) error
+	// Usage estimates the disk space of a range of keys.
+	Usage progress.Usage
+	// Adopt replaces the store, which is empty, with the Pebble files in dir. That ends the store's fold, so after a
+	// success it returns the error of ctx. It is nil unless somebody starts the fold again.
+	Adopt func(ctx context.Context, dir string, a layout.Adoption) error
 }
 
 // Holder is embedded by a store, under a name that is not exported. It adds nothing to the store's API.

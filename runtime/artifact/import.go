@@ -32,6 +32,10 @@ type Options struct {
 	// MinFreeBytes is the disk space that must remain free. The default is 256 MiB; negative
 	// disables the check.
 	MinFreeBytes int64
+	// Resume, if set, is a directory on the destination's file system in which Unpack and ImportPacked keep links to
+	// the files that have arrived. A later call skips those. It removes all other files there, and the caller removes
+	// the directory.
+	Resume string
 
 	steps steps
 }
@@ -79,6 +83,7 @@ func (o *Options) expects(m *Manifest) error {
 
 // fits refuses files that the disk has no room for.
 func (o *Options) fits(m *Manifest, dir string) error {
+	kept := keptFiles(o.Resume).prune(m)
 	least := uint64(defaultMinFree)
 	switch {
 	case o.MinFreeBytes < 0:
@@ -87,7 +92,7 @@ func (o *Options) fits(m *Manifest, dir string) error {
 		least = uint64(o.MinFreeBytes)
 	}
 	free, total := disk.Space(dir)
-	if need := uint64(m.Size()); total > 0 && (free < least || free-least < need) {
+	if need := uint64(m.Size() - kept); total > 0 && (free < least || free-least < need) {
 		return fmt.Errorf("%w: the artifact has %d bytes, %s has %d free, of which %d must stay free", store.ErrDiskFull, need, dir, free, least)
 	}
 	return nil

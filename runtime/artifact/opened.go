@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/typedfold/fold/internal/capability"
 	"github.com/typedfold/fold/internal/sys/owner"
 	"github.com/typedfold/fold/runtime/repair"
 	"github.com/typedfold/fold/runtime/store"
@@ -14,15 +15,21 @@ import (
 // Opened is an artifact opened in a scratch directory, as returned by a repair.Source.
 type Opened struct {
 	store.Store
+	capabilities //lint:ignore U1000 capability.Of finds it by its method
+
 	scratch  *Scratch
 	manifest repair.Manifest
 }
+
+type capabilities = capability.Holder
 
 var _ repair.Artifact = (*Opened)(nil)
 
 // NewOpened returns an Opened that owns s and the scratch directory that contains it.
 func NewOpened(s store.Store, scratch *Scratch, m repair.Manifest) *Opened {
-	return &Opened{Store: s, scratch: scratch, manifest: m}
+	a := &Opened{Store: s, scratch: scratch, manifest: m}
+	capability.Of(a).Usage = capability.Of(s).Usage
+	return a
 }
 
 // Manifest returns the artifact's description.

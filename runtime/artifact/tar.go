@@ -138,7 +138,14 @@ func (in *importer) unpack(ctx context.Context, r io.Reader, dest string) error 
 		if err := t.file(ctx, ManifestName, int64(len(in.m.raw)), func() error { return t.manifest(in.m) }); err != nil {
 			return err
 		}
+		kept := keptFiles(in.o.Resume)
 		for _, f := range in.m.Files {
+			if file := kept.reuse(ctx, in.stage.new(), f); file != nil {
+				if err := errors.Join(in.syncs.add(file), t.skip(f)); err != nil {
+					return err
+				}
+				continue
+			}
 			err := t.file(ctx, f.Path, f.Size, func() error {
 				return in.take(into, f, func(w io.Writer) error {
 					h, err := copyHashed(ctx, w, t.r, f.Size)
@@ -148,6 +155,7 @@ func (in *importer) unpack(ctx context.Context, r io.Reader, dest string) error 
 			if err != nil {
 				return err
 			}
+			kept.keep(in.stage.new(), f)
 		}
 		if err := t.zeros(tarTrailer, "the stream's end"); err != nil {
 			return err

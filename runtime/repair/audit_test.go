@@ -363,3 +363,33 @@ func TestAuditWaitsForTheListingsEnd(t *testing.T) {
 		t.Errorf("it waited for revision %d of %d: %v", waited, head(t, g.sim), err)
 	}
 }
+
+func TestAuditSkipsTheUnlistedRowsThatAreKept(t *testing.T) {
+	eachStore(t, func(t *testing.T, backend string) {
+		g := newRig(t, backend, kvtest.Options{Limits: kvtest.Limits{Evicts: true}})
+		for _, table := range []string{"a", "token", "z"} {
+			for i := range 100 {
+				g.sim.Set(fmt.Sprintf("%s.%02d", table, i), "v")
+			}
+		}
+		g.sim.Set("a.50", "listed")
+		g.sim.Set("token.50", "listed")
+		g.sim.Set("z.50", "listed")
+		follow(t, g.store, g.sim, head(t, g.sim))
+		g.sim.EvictTo(301)
+		q := g.auditRequest(t)
+		q.Tables.Transient = testkit.Value(kv.Prefixes("token."))
+		q.Tables.Kind = func(key string) protocol.RowKind {
+			if strings.HasPrefix(key, "token.") {
+				return protocol.RowMirrored
+			}
+			return protocol.RowKept
+		}
+		_, err := g.audit(t, q)
+		r, left := &g.report, len(contents(t, g.store))
+		if err != nil || r.Rows != 102 || r.Deleted != 99 || left != 201 {
+			t.Errorf("the audit returns %v, has read %d rows and removed %d, and leaves %d; want 102, 99 and 201",
+				err, r.Rows, r.Deleted, left)
+		}
+	})
+}

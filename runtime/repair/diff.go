@@ -65,6 +65,9 @@ func (p *Repairer) list(ctx context.Context, planned int64, before kv.LogInfo, c
 
 func (p *Repairer) fillListing(ctx context.Context, l *listing, ttls *ttlRecorder) (err error) {
 	p.at.enter(stageListing)
+	if l.whole {
+		p.at.total.Store(l.before.Subjects)
+	}
 	for k, err := range p.log.LastVersions(ctx, p.scope) {
 		if err != nil {
 			return fmt.Errorf("list the bucket: %w", err)
@@ -146,15 +149,21 @@ type pair struct {
 }
 
 // walk calls visit for each key of the snapshot or the listing, in key order, and counts both in r. It closes the
-// listing's keys.
-func (p *Repairer) walk(ctx context.Context, snap store.Snapshot, l *listing, r *Report, visit func(pair) error) (err error) {
+// listing's keys. It skips the unlisted rows outside the scope unlisted.
+func (p *Repairer) walk(
+	ctx context.Context, snap store.Snapshot, l *listing, unlisted kv.Scope, r *Report, visit func(pair) error,
+) (err error) {
 	defer func() { err = errors.Join(err, l.keys.close()) }()
 	keys, err := l.keys.sorted(ctx)
 	if err != nil {
 		return err
 	}
 	p.at.enter(stageComparing)
-	rows := &rowStream{g: snap, left: ranges(p.scope)}
+	p.at.total.Store(l.keys.added())
+	if hasData, _ := p.hasData(); hasData && unlisted.IsAll() {
+		p.at.count = func() uint64 { return p.countRows(ctx, snap, capabilitiesOf(p.fold).Usage) }
+	}
+	rows, wanted := &rowStream{g: snap, left: ranges(p.scope)}, ranges(unlisted)
 	defer func() { err = errors.Join(err, rows.close()) }()
 	hasRow, err := rows.next()
 	hasKey := keys.next()
@@ -171,7 +180,16 @@ func (p *Repairer) walk(ctx context.Context, snap store.Snapshot, l *listing, r 
 		default:
 			order = bytes.Compare(rows.key(), keys.key)
 		}
-		p.at.keys.Add(1)
+		if order < 0 && !unlisted.IsAll() {
+			if to := nextIn(wanted, rows.at.it.Key()); !bytes.Equal(to, rows.at.it.Key()) {
+				if hasKey && bytes.Compare(dataKey(keys.key), to) < 0 {
+					to = dataKey(keys.key)
+				}
+				hasRow, err = rows.seek(to)
+				continue
+			}
+		}
+		p.at.step()
 		var k pair
 		if order <= 0 {
 			k.key, k.hasRow, k.row, k.rowNano = rows.key(), true, rows.at.record.Version, rows.at.record.UnixNano
@@ -262,6 +280,7 @@ func (p *Repairer) delete(ctx context.Context, gone *spill, rule *unlistedRule, 
 		return err
 	}
 	p.at.enter(stageFolding)
+	p.at.total.Store(gone.len())
 	out := p.chunks(r)
 	for keys.next() {
 		c := AgeOut(store.NATSKey(dataKey(keys.key)), keys.version)

@@ -114,7 +114,7 @@ func (p *Repairer) unlisted(ctx context.Context, l *listing, rule *unlistedRule,
 		return errors.Join(fmt.Errorf("read the fold: %w", err), l.keys.close())
 	}
 	defer func() { err = errors.Join(err, snap.Close()) }()
-	return p.walk(ctx, snap, l, r, func(k pair) error {
+	return p.walk(ctx, snap, l, kv.Scope{}, r, func(k pair) error {
 		if !k.hasRow || k.listed || rule.of(k.key, k.row) == protocol.UnlistedStays {
 			return nil
 		}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/typedfold/fold/internal/capability"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -95,12 +96,18 @@ type restoreRun struct {
 	auditReasons kv.AuditReason // from Request.Fits
 	doubt        uint64         // up to which the artifact being applied may lack updates
 	expiredOK    bool           // see peerSource
+	// These describe the open artifact. files is nil unless it is a store.
+	files     store.Store
+	adoptable bool // from Request.Fits
 }
 
 // from restores from one artifact, or returns an *unusableError.
 func (x *restoreRun) from(ctx context.Context, m Manifest) (out Outcome, err error) {
 	err = x.withArtifact(ctx, m, func(fetched Manifest, remote store.Snapshot) error {
 		if err := x.recheck(ctx, fetched); err != nil {
+			return err
+		}
+		if err := x.adoptFiles(ctx, fetched, remote); err != errNotAdopted {
 			return err
 		}
 		facts, err := layout.ReadFacts(remote, remote.Cursor())
@@ -132,6 +139,7 @@ func (x *restoreRun) withArtifact(ctx context.Context, m Manifest, use func(fetc
 			x.r.decide("artifact", "not removed", "artifact", m.ID, "err", closeErr.Error())
 		}
 	}()
+	x.files, _ = a.(store.Store)
 	remote, err := a.Snapshot()
 	if err != nil {
 		return fmt.Errorf("read artifact %q: %w", m.ID, err)
@@ -152,7 +160,7 @@ func (x *restoreRun) withArtifact(ctx context.Context, m Manifest, use func(fetc
 
 // fits checks that the artifact is compatible with the fold's tables.
 func (x *restoreRun) fits(fetched Manifest, remote store.Snapshot) error {
-	x.auditReasons = 0
+	x.auditReasons, x.adoptable = 0, false
 	facts, err := layout.ReadFacts(remote, remote.Cursor())
 	if err != nil {
 		return artifactError(err)
@@ -173,7 +181,7 @@ func (x *restoreRun) fits(fetched Manifest, remote store.Snapshot) error {
 	if fit.Refused != nil {
 		return &unusableError{why: "was built under other schemas", err: fit.Refused}
 	}
-	x.auditReasons = fit.Owes
+	x.auditReasons, x.adoptable = fit.Owes, fit.Adoptable
 	return nil
 }
 
@@ -195,6 +203,7 @@ func (x *restoreRun) apply(ctx context.Context, fetched Manifest, remote store.S
 	x.r.Rows, x.r.Listed = 0, 0 // discard the counts of a rejected artifact
 	d := newDifference(x.p.scope, x.p.scratch(), x.r, &x.p.at)
 	defer func() { err = errors.Join(err, d.close()) }()
+	x.beginComparing(ctx, local, remote)
 	if err := d.compare(ctx, local, remote); err != nil {
 		return err
 	}
@@ -216,6 +225,16 @@ func (x *restoreRun) apply(ctx context.Context, fetched Manifest, remote store.S
 	}
 	x.doubt = missedUpTo(fetched.Owed)
 	return x.fold(ctx, d, local, remote)
+}
+
+// beginComparing enters that stage.
+func (x *restoreRun) beginComparing(ctx context.Context, local, remote store.Snapshot) {
+	p := x.p
+	p.at.enter(stageComparing)
+	p.at.count = func() uint64 {
+		rows := p.countRows(ctx, local, capabilitiesOf(p.fold).Usage)
+		return max(rows, p.countRows(ctx, remote, capability.Of(x.files).Usage))
+	}
 }
 
 // resumes opens the watch that would follow the restore. This checks the artifact's samples too, so an artifact from a

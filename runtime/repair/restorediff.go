@@ -58,7 +58,6 @@ func (d *difference) compare(ctx context.Context, local, remote store.Snapshot) 
 
 // eachPair walks a fold and an artifact once, in key order. order is the keyOrder of the two sides.
 func eachPair(ctx context.Context, scope kv.Scope, local, remote store.Snapshot, at *progress, visit func(l, a *side, order int) error) error {
-	at.enter(stageComparing)
 	for _, in := range ranges(scope) {
 		if err := eachPairIn(ctx, in, local, remote, at, visit); err != nil {
 			return err
@@ -82,7 +81,7 @@ func eachPairIn(ctx context.Context, in keyRange, local, remote store.Snapshot, 
 		if n%checkEvery == 0 && ctx.Err() != nil {
 			return ctx.Err()
 		}
-		at.keys.Add(1)
+		at.step()
 		order := keyOrder(l, a)
 		if err := visit(l, a, order); err != nil {
 			return err

@@ -18,6 +18,7 @@ const chunkBytes = 4 << 20
 // fold applies the puts, then the deletes.
 func (x *restoreRun) fold(ctx context.Context, d *difference, local, remote store.Snapshot) error {
 	x.p.at.enter(stageFolding)
+	x.p.at.total.Store(d.taken.len() + d.vanished.len())
 	c := x.p.chunks(x.r)
 	rows, err := d.taken.read()
 	if err != nil {

@@ -46,8 +46,10 @@ func openSide(g store.Getter, in keyRange) (*side, error) {
 	return s, nil
 }
 
-func (s *side) next() error {
-	if s.has = s.it.Next(); !s.has {
+func (s *side) next() error { return s.moved(s.it.Next()) }
+
+func (s *side) moved(has bool) error {
+	if s.has = has; !s.has {
 		return s.it.Err()
 	}
 	b, err := s.it.Value()
@@ -85,6 +87,35 @@ func (s *rowStream) next() (bool, error) {
 		return false, fmt.Errorf("read the fold: %w", err)
 	}
 	return s.at != nil, nil
+}
+
+// seek advances to the first row at or after a store key. It returns false at the end.
+func (s *rowStream) seek(to []byte) (has bool, err error) {
+	for has = true; has && err == nil && bytes.Compare(s.at.it.Key(), to) < 0; {
+		if err = s.at.moved(s.at.it.SeekTo(to)); err != nil {
+			return false, fmt.Errorf("read the fold: %w", err)
+		}
+		if !s.at.has {
+			err = s.close()
+			if err == nil {
+				has, err = s.next()
+			}
+		}
+	}
+	return has, err
+}
+
+// nextIn returns the first store key at or after key that is in one of some sorted ranges.
+func nextIn(all []keyRange, key []byte) []byte {
+	for _, r := range all {
+		if bytes.Compare(key, r.lower) < 0 {
+			return r.lower
+		}
+		if bytes.Compare(key, r.upper) < 0 {
+			return key
+		}
+	}
+	return []byte{byte(store.SpaceData) + 1}
 }
 
 func (s *rowStream) close() error {

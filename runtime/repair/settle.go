@@ -94,6 +94,7 @@ func (x *settleRun) merge(ctx context.Context, fetched Manifest, remote store.Sn
 	}
 	defer func() { _ = local.Close() }()
 	doubt, out := fetched.Owed.Add(x.auditReasons, fetched.Cursor.Revision()), x.p.chunks(x.r)
+	x.beginComparing(ctx, local, remote)
 	err = eachPair(ctx, x.p.scope, local, remote, &x.p.at, func(l, a *side, order int) error {
 		seen := protocol.SettleSeen{Local: l.state(order <= 0), Artifact: a.state(order >= 0), Cursor: fetched.Cursor.Revision(), Doubt: missedUpTo(doubt)}
 		if order > 0 {

@@ -17,6 +17,9 @@ type Tables struct {
 	// OfSession reports whether the fold's row at key names a session. Such a row does not outlive its value, whatever its table
 	// does with others. It is nil if no table has an owner.
 	OfSession func(key string) bool
+	// Transient covers the keys of the mirrored and owned rows. An audit that can change only those skips the others.
+	// The zero value is all keys.
+	Transient kv.Scope
 	// NamesSession is OfSession for a value in the bucket. It may be nil.
 	NamesSession func(*kv.Update) bool
 }

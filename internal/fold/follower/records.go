@@ -13,9 +13,9 @@ import (
 const (
 	// metaMirrored holds Config.MirroredID once those tables have no stale row from earlier, and the TTLs of all rows are recorded.
 	// It ends with the cursor, so it is void after a run of a version that does not record TTLs.
-	metaMirrored = "mirrored"
+	metaMirrored = layout.MetaMirrored
 	// metaCaughtUp holds gapChecks.caughtUp in decimal, rounded down to a minute. It is absent while a long absence is unchecked.
-	metaCaughtUp = "caught-up"
+	metaCaughtUp = layout.MetaCaughtUp
 )
 
 // recordNames are the store's meta records that follow from the follower's state.

@@ -11,6 +11,7 @@ import (
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/nats/outage"
 	"github.com/typedfold/fold/internal/store/layout"
+	share "github.com/typedfold/fold/internal/store/progress"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -134,7 +135,9 @@ func (f *Follower) startRepair(e machine.Repair) {
 			_ = backoff.Sleep(f.ctx, retryPause(futile-repairsAtOnce))
 		}
 		report, permit := &repair.Report{}, f.permit()
+		stopLogging := f.logProgress()
 		out, err := f.repair(q, report)
+		stopLogging()
 		if report.Evicted {
 			f.post(input{machine.RetentionRead{Evicted: true}})
 		}
@@ -155,6 +158,19 @@ func (f *Follower) startRepair(e machine.Repair) {
 			f.post(repairFailed{err, report})
 		}
 	})
+}
+
+// logProgress logs how far a long repair has come, until stop is called.
+func (f *Follower) logProgress() (stop func()) {
+	ctx, stop := context.WithCancel(f.ctx)
+	f.wg.Go(func() {
+		for !endsWithin(ctx.Done(), share.LogEvery) {
+			if p, _ := f.RepairProgress(); p.Left != 0 {
+				f.cfg.Logger.Info("fold: repairing", "stage", p.Stage, "percent", p.Percent, "left", p.Left)
+			}
+		}
+	})
+	return stop
 }
 
 // finalRepairError reports whether retrying the repair would fail in the same way.

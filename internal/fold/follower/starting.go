@@ -74,7 +74,7 @@ func (f *Follower) progressSince(last progress, s *Status) progress {
 		last.received = max(last.received, s.whole.Received())
 	}
 	if p, running := f.RepairProgress(); running {
-		last.repair = p
+		last.repair, last.repair.Left = p, 0 // that grows while nothing happens
 	}
 	return last
 }

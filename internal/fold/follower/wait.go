@@ -124,6 +124,20 @@ func (f *Follower) Stopped() bool {
 // LogChanged reports whether the revisions of s are those of a log that was replaced or rewound.
 func (s *Status) LogChanged() bool { return s.logChanged }
 
+// SkipWindows has flushes start without waiting for Config.Window, until the result is called.
+func (f *Follower) SkipWindows(ctx context.Context) (end func()) {
+	if f.cfg.Window == 0 {
+		return func() {}
+	}
+	f.skipsWindows.Add(1)
+	select {
+	case f.inbox <- input{machine.Drain{}}: // the update may have arrived already
+	case <-f.done:
+	case <-ctx.Done():
+	}
+	return func() { f.skipsWindows.Add(-1) }
+}
+
 // Drain flushes what was received and waits for the commit. It gives up when ctx or the loop ends, or at the watchdog's
 // limit.
 func (f *Follower) Drain(ctx context.Context) {

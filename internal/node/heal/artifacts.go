@@ -68,6 +68,9 @@ type Artifacts struct {
 	// uploaded is when an upload last made progress.
 	uploaded  atomic.Pointer[time.Time]
 	downloads downloadReport
+	// downloaded is the progress of the running download, and fetching counts the artifacts that are fetched or open.
+	downloaded atomic.Pointer[transport.Progress]
+	fetching   atomic.Int32
 }
 
 // series is the artifacts of all nodes with one scope.
@@ -102,7 +105,7 @@ func NewArtifacts(c Config, s objects.Store, scope kv.Scope, kinds ...store.Kind
 		if err != nil {
 			return nil, err
 		}
-		s.Artifact = artifact.Options{Kinds: kinds}
+		s.Artifact = artifact.Options{Kinds: kinds, Resume: a.downloadFolder()}
 		a.Source.series = append(a.Source.series, s)
 	}
 	a.own = a.Source.series[0]
@@ -113,6 +116,8 @@ func (a *Artifacts) seriesAt(key string) (*series, error) {
 	t, err := transport.New(transport.Options{Store: a.store, Key: key, Progress: func(p transport.Progress) {
 		if p.Upload {
 			a.uploaded.Store(new(time.Now()))
+		} else {
+			a.downloaded.Store(&p)
 		}
 	}})
 	return &series{key, transport.Source{Transport: t, Scratch: a.scratch()}}, err

@@ -10,6 +10,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/typedfold/fold/internal/capability"
 	"github.com/typedfold/fold/internal/fold/condition"
 	"github.com/typedfold/fold/internal/fold/failure"
 	"github.com/typedfold/fold/internal/fold/task"
@@ -25,6 +26,7 @@ import (
 	"github.com/typedfold/fold/runtime/artifact/rounds"
 	"github.com/typedfold/fold/runtime/artifact/transport"
 	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/lease"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -38,7 +40,7 @@ const (
 	minPeriod, maxPeriod, lookShare = time.Minute, time.Hour, time.Second
 	// retryShare replaces lookShare after a failure: ten looks a second if every node has one.
 	retryShare = 100 * time.Millisecond
-	// A round's lease lasts minLease, or as long as the store takes at leaseRate bytes a second. No export follows until then.
+	// A round's lease lasts minLease, or as long as the store takes at leaseRate bytes a second; see freeLease.
 	minLease, leaseRate = 10 * time.Second, 10 << 20
 	// The lease doubles after each round that was too slow for it, up to maxTimeouts times.
 	maxTimeouts = 6
@@ -109,6 +111,7 @@ func (e *exporter) role() role {
 // listen adds a task that keeps the node in the groups of its role, and in none while it could not serve a request.
 func (e *exporter) listen(g *task.Group) {
 	var was, wasBusy role
+	whole := false // the node needs no artifact
 	leave, leaveBusy := func() {}, func() {}
 	check := func(context.Context) (task.Next, error) {
 		barred := e.fold.Barred(condition.Export) != nil // not every condition ends with a signal
@@ -130,6 +133,10 @@ func (e *exporter) listen(g *task.Group) {
 		live := e.fold.Status().State == runtime.StateLive            // first, since a repair commits its pending audit before the fold is live
 		if pending, err := layout.PendingAudit(e.local); err == nil { // the fold reports a store that fails
 			e.downloads.follow(live, pending.Why)
+			wasWhole := whole
+			if whole = live && pending.Why&kv.AuditListing == 0; whole && !wasWhole {
+				e.dropDownload()
+			}
 		}
 		next := task.Next{Rest: roleRest}
 		if e.inRound.Load() || busy.log != 0 || barred {
@@ -319,7 +326,7 @@ func (e *exporter) consider(ctx context.Context, request *string) (again time.Du
 	if e.fold.WaitApplied(within, kv.Revision(info.Last)) != nil { // as while it reads a log that it has adopted
 		return minLease, nil
 	}
-	again, err = e.round(ctx, own, n)
+	again, err = e.round(ctx, own, n, request != nil)
 	e.restorer = lacksRole(err)
 	if e.restorer && !e.asked.Load() { // it is not meant to export, which is no failure while a peer does
 		if r, _ := e.ask(ctx, e.own, own.log, anyPeer, n.name); r.came && !e.asked.Load() {
@@ -361,16 +368,48 @@ func due(n newest, own role, info kv.LogInfo) bool {
 	if n.at.Log != own.log || n.at.Revision > info.Last || n.doubt != 0 && own.doubt == 0 {
 		return true
 	}
+	age := time.Since(n.created).Abs()
 	turnover := protocol.Turnover{MaxAge: info.Retention.MaxAge.Nanoseconds()}
-	period := protocol.ExportPeriod(turnover, protocol.LogBounds{}, minPeriod.Nanoseconds(), maxPeriod.Nanoseconds())
-	return n.at.Revision < info.Last && time.Since(n.created).Abs() >= time.Duration(period)
+	if info.Retention.AgeLimit == 0 && info.Retention.EvictsCurrentValues && info.First > 1 { // perhaps by size
+		turnover.Revisions, turnover.Over = info.Last-n.at.Revision, age.Nanoseconds()
+	}
+	bounds := protocol.LogBounds{First: info.First, Last: info.Last}
+	period := protocol.ExportPeriod(turnover, bounds, minPeriod.Nanoseconds(), maxPeriod.Nanoseconds())
+	return n.at.Revision < info.Last && age >= time.Duration(period)
+}
+
+// freeLease deletes the lease of a round that is over, for a peer that needs an artifact. The lease of a large store
+// lasts many minutes, in which the bucket may evict all that follows the last one. So it counts for only minLease
+// after the round has published, and for twice that if no export makes progress.
+func (e *exporter) freeLease(ctx context.Context, own role) {
+	held, err := e.leases.Entry(ctx, leaseKey(e.own))
+	if err != nil {
+		return // the round reports it
+	}
+	r, err := lease.ParseRecord(held.Value)
+	since := func(unix uint64) time.Duration { return time.Since(time.Unix(int64(unix), 0)) }
+	switch {
+	case err != nil, since(r.ExpiresAtUnix) >= 0:
+		return
+	case r.CompletedAtUnix != nil:
+		if since(*r.CompletedAtUnix) < minLease {
+			return
+		}
+	case e.failing.Load() || since(r.AcquiredAtUnix) < 2*minLease:
+		return
+	default:
+		if busy, err := e.ask(ctx, e.own, own.log, busyPeer, noArtifact); busy.came || err != nil {
+			return
+		}
+	}
+	_, _ = e.leases.Delete(ctx, leaseKey(e.own), kv.DeleteOptions{At: held.Version}) // or else it expires
 }
 
 // errOutdated ends a round whose reason no longer holds once it has the lease.
 var errOutdated = errors.New("the round is no longer needed")
 
-// round replaces the artifact n, unless another node holds the lease.
-func (e *exporter) round(ctx context.Context, own role, n newest) (again time.Duration, err error) {
+// round replaces the artifact n, unless another node holds the lease. asked is true if a peer needs another.
+func (e *exporter) round(ctx context.Context, own role, n newest, asked bool) (again time.Duration, err error) {
 	if _, err := e.side.Ensure(ctx, side.Manifests); err != nil {
 		return minLease, err
 	}
@@ -383,7 +422,10 @@ func (e *exporter) round(ctx context.Context, own role, n newest) (again time.Du
 	if err != nil {
 		return 0, err
 	}
-	ttl := max(minLease, time.Duration(e.fold.Status().Store.DiskBytes/leaseRate)*time.Second) << min(e.timeouts, maxTimeouts)
+	if asked {
+		e.freeLease(ctx, own)
+	}
+	ttl := max(minLease, time.Duration(e.exportBytes()/leaseRate)*time.Second) << min(e.timeouts, maxTimeouts)
 	r := rounds.Round{
 		Lease: l, TTL: ttl, Transport: e.own.Transport, Scratch: e.scratch(), Live: e.Log.Info, Logger: e.Logger,
 		Export: func(ctx context.Context, dir string) (artifact.Manifest, error) { return e.export(ctx, dir, own, n) },
@@ -410,6 +452,15 @@ func (e *exporter) round(ctx context.Context, own role, n newest) (again time.Du
 		e.timeouts++
 	}
 	return ttl, err
+}
+
+// exportBytes returns about the size of the node's artifact, which lacks the row file.
+func (e *exporter) exportBytes() uint64 {
+	usage := capability.Of(e.local).Usage
+	if usage == nil {
+		return e.fold.Status().Store.DiskBytes
+	}
+	return usage([]byte{0}, []byte{0xff})
 }
 
 // export writes the node's artifact to dir, provided that it is the one that the round was decided for.

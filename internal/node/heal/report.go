@@ -35,6 +35,7 @@ type downloadReport struct {
 func (d *downloadReport) attach(g *task.Group) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	d.to = nil // those of a fold whose start was repeated
 	for s, err := range d.failed {
 		r := g.Failures.Reporter(failure.Download)
 		r.Rank = s // the failure of an earlier step may be the cause of the others

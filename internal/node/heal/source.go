@@ -11,10 +11,12 @@ import (
 	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/sys/jitter"
+	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/artifact/transport"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/lease"
 	"github.com/typedfold/fold/runtime/repair"
+	"github.com/typedfold/fold/runtime/store"
 )
 
 const (
@@ -77,6 +79,7 @@ func (s *Source) AskPeers(ctx context.Context, cursor kv.Cursor) error {
 		if seen.reply.came {
 			silent, replied = 0, time.Now()
 			patience.sawReply(replied, seen.reply)
+			patience.sawUnusable(seen.unusable)
 			if time.Since(began) > failingWait/2 { // most exports are done by then
 				s.watchExport(ctx, seen, patience)
 			}
@@ -84,7 +87,7 @@ func (s *Source) AskPeers(ctx context.Context, cursor kv.Cursor) error {
 				s.a.downloads.note(noExportError{s.a.Bucket}, awaiting)
 				return nil
 			}
-			if !cursor.IsNone() && time.Since(began) > exportWait { // its rows get no updates while it waits
+			if !cursor.IsNone() && patience.fruitless(replied) { // its rows get no updates while it waits
 				s.a.downloads.note(noExportError{s.a.Bucket}, awaiting)
 				return noExportError{s.a.Bucket}
 			}
@@ -180,6 +183,8 @@ type sight struct {
 	reply reply
 	asked *series
 	log   int64
+	// unusable is the name of the artifact that the peer was asked to replace.
+	unusable string
 }
 
 // look looks for an artifact to restore. If there is none, or a peer can export a better one, it asks for that.
@@ -214,7 +219,7 @@ func (s *Source) look(ctx context.Context, revision uint64) (seen sight, err err
 				return seen, err
 			}
 			if r.came {
-				seen = sight{reply: r, asked: from, log: log}
+				seen = sight{reply: r, asked: from, log: log, unusable: n.name}
 				break
 			}
 		}
@@ -316,10 +321,16 @@ func (s *Source) Fetch(ctx context.Context, m repair.Manifest) (repair.Artifact,
 		return nil, err
 	}
 	defer done()
+	s.a.fetching.Add(1)
 	fetched, err := from.Fetch(ctx, m)
+	s.a.downloaded.Store(nil)
 	s.note(ctx, fetching, &s.fetches, err)
 	if err == nil {
-		return fetched, nil
+		return download{fetched.(*artifact.Opened), ctx, s.a}, nil
+	}
+	s.a.fetching.Add(-1)
+	if errors.Is(err, store.ErrDiskFull) { // the fold's commits need the room
+		s.a.dropDownload()
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -15,6 +15,9 @@ const (
 	// Peers may fail one after the other, each with some progress. So a node waits for only so many leases and exporters.
 	// Two leases are that of the last round, which delays the next, and that of the next.
 	awaitedLeases, awaitedExporters = 2, 8
+	// awaitedExports is how many new artifacts may be of no use to a node with rows, as when the bucket turns over
+	// faster than a peer exports. The first may have been begun before the node asked.
+	awaitedExports = 2
 )
 
 // patience decides when a node stops waiting for the export that it has asked for.
@@ -25,9 +28,25 @@ type patience struct {
 	hopeful   time.Time
 	leases    []uint64 // by the time of their start
 	exporters []string
+	// progressed is like active, but ignores leases, whose holder may be gone.
+	progressed time.Time
+	unusable   []string // the names of artifacts
 }
 
-func newPatience(now time.Time) *patience { return &patience{active: now, hopeful: now} }
+func newPatience(now time.Time) *patience {
+	return &patience{active: now, hopeful: now, progressed: now}
+}
+
+func (p *patience) sawUnusable(artifact string) {
+	if len(p.unusable) <= awaitedExports && !slices.Contains(p.unusable, artifact) {
+		p.unusable = append(p.unusable, artifact)
+	}
+}
+
+// fruitless reports whether a node that has rows should follow the bucket without an artifact.
+func (p *patience) fruitless(now time.Time) bool {
+	return now.Sub(p.progressed) > exportWait || len(p.unusable) > awaitedExports
+}
 
 func (p *patience) sawReply(now time.Time, r reply) {
 	if !r.failing() {
@@ -52,7 +71,7 @@ func (p *patience) sawProgress(now time.Time, exporter string) {
 		}
 		p.exporters = append(p.exporters, exporter)
 	}
-	p.hopeful = now
+	p.hopeful, p.progressed = now, now
 	p.extend(now)
 }
 

@@ -14,6 +14,7 @@
 //	overlap.go   chooses a store, and removes those that it replaces
 //	running.go   copies the store of a running process
 //	files.go     locks, removes and moves stores
+//	adopt.go     replaces an empty store with the files of an artifact
 //
 // # Damage
 //

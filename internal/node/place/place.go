@@ -25,6 +25,8 @@ type Options struct {
 	HasHooks bool
 	// Source returns where the rows come from. It is called only for a damaged store.
 	Source func() (Log, error)
+	// Adopts is true if the caller receives from Offers, and has no hook that must get each row.
+	Adopts bool
 }
 
 // Place is where one process has its store.
@@ -43,6 +45,10 @@ type Place struct {
 	// barred is that method of the fold. It is nil until keepTidy.
 	barred func(condition.Duty) *condition.Bar
 
+	offers  chan *Offer
+	opened  chan struct{} // closed by Opened
+	adopted bool
+
 	// metDamage is true once this start has dealt with damage, which it does only once.
 	metDamage bool
 	// damage is that of a store which is served as it is. onlyCopy says why that was not set aside.
@@ -60,11 +66,15 @@ func (p *Place) OpenStore(ctx context.Context) (store.Store, error) {
 	if p.damage != nil {
 		capability.Of(s).Damage.Set(p.damage)
 	} else if !p.opts.Store.ReadOnly {
-		if err := p.dir().Begin(ctx, s); err != nil {
+		if err = p.finishAdoption(ctx, s); err == nil {
+			err = p.dir().Begin(ctx, s)
+		}
+		if err != nil {
 			return nil, errors.Join(err, s.Close())
 		}
 	}
 	p.store = s
+	p.acceptOffers(s)
 	if p.inUse == nil {
 		return s, nil
 	}
@@ -86,6 +96,7 @@ func (p *Place) warnOfRoot() {
 // Opened keeps the origin up to date and the directory tidy, until f is closed. Nobody else may have f yet. After a copy, it waits
 // until f has the updates that the running process has applied since, unless f can't catch up or ctx ends.
 func (p *Place) Opened(ctx context.Context, f *runtime.Fold) {
+	close(p.opened)
 	if !p.opts.Store.ReadOnly {
 		p.dir().Record(task.Of(f), p.store)
 	}

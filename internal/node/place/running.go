@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/store/layout"
+	"github.com/typedfold/fold/internal/store/progress"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/sys/unixsock"
 	runtime "github.com/typedfold/fold/runtime"
@@ -217,4 +218,14 @@ func catchUp(ctx context.Context, f *runtime.Fold, path string) {
 			return
 		}
 	}
+}
+
+// Starting returns how far a process that starts in dir has come with its work on a whole table, or nil.
+func Starting(dir string) *progress.State {
+	for _, path := range places(dir) {
+		if s := progress.Read(path); s != nil {
+			return s
+		}
+	}
+	return nil
 }

@@ -9,8 +9,11 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/typedfold/fold/internal/capability"
 	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/internal/store/groups"
+	"github.com/typedfold/fold/internal/store/layout"
+	"github.com/typedfold/fold/internal/store/progress"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -26,8 +29,19 @@ type Progress struct {
 	Done, Total  uint64
 }
 
+// Add counts n more rows. It corrects Total, which may be an estimate, so that Done reaches it only with the last.
+func (p *Progress) Add(n uint64, last bool) {
+	p.Done += n
+	if last {
+		p.Total = p.Done
+	} else {
+		p.Total = max(p.Total, p.Done+1)
+	}
+}
+
 // Build makes a store's entries match the tables' indexes, before any update is applied. It can be repeated after a
 // crash: an index's mark is removed before its first entry changes and set after the last, so a marked index is complete.
+// Each batch has a checkpoint, at which the next build of the same indexes goes on.
 type Build struct {
 	Store      store.Store
 	Tables     []*Table
@@ -41,20 +55,13 @@ type Build struct {
 
 // Run removes outdated entries and builds the missing indexes.
 func (b *Build) Run(ctx context.Context) error {
-	built, err := b.marks(ctx)
-	if err == nil {
-		err = b.sweep(ctx, built)
-	}
+	builds, err := b.plan(ctx)
 	if err != nil {
 		return fmt.Errorf("remove old index entries: %w", err)
 	}
-	for _, x := range b.Tables {
-		missing := slices.DeleteFunc(slices.Clone(x.list), func(ix index) bool { return built[string(ix.prefix)] })
-		if len(missing) == 0 {
-			continue
-		}
-		if err := b.build(ctx, *x, missing); err != nil {
-			return fmt.Errorf("build indexes of table %s: %w", x.codec.Name, err)
+	for _, t := range builds {
+		if err := b.build(ctx, t); err != nil {
+			return fmt.Errorf("build indexes of table %s: %w", t.codec.Name, err)
 		}
 	}
 	if err := b.listGroups(); err != nil {
@@ -64,6 +71,54 @@ func (b *Build) Run(ctx context.Context) error {
 		return fmt.Errorf("mark indexes as built: %w", err)
 	}
 	return nil
+}
+
+// tableBuild is a table whose list has only the missing indexes.
+type tableBuild struct {
+	Table
+	at layout.Checkpoint
+}
+
+func (x *Table) checkpointName() string {
+	return layout.BuildCheckpoint(string(x.codec.Schema.Message))
+}
+
+// plan returns the tables that lack an index. It removes the entries that belong neither to a built index, nor to one
+// whose build can be resumed.
+func (b *Build) plan(ctx context.Context) (builds []tableBuild, err error) {
+	keep, err := b.marks(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, x := range b.Tables {
+		t := tableBuild{Table: *x}
+		t.list = slices.DeleteFunc(slices.Clone(x.list), func(ix index) bool { return keep[string(ix.prefix)] })
+		if len(t.list) == 0 {
+			continue
+		}
+		rules, err := store.Meta(b.Store, RulesMark(string(x.codec.Schema.Message)))
+		if err != nil {
+			return nil, err
+		}
+		work := string(rules)
+		for _, ix := range t.list {
+			work += "\n" + ix.space + " " + ix.Definition()
+		}
+		if t.at, err = layout.ReadCheckpoint(b.Store, x.checkpointName(), work); err != nil {
+			return nil, err
+		}
+		if t.at.Next != nil {
+			b.add(t.at.Op(x.checkpointName())) // after the op that removes it
+			for _, ix := range t.list {
+				keep[string(ix.prefix)] = true
+			}
+		}
+		builds = append(builds, t)
+	}
+	if err := b.flush(ctx, false); err != nil {
+		return nil, err
+	}
+	return builds, b.sweep(ctx, keep)
 }
 
 // listGroups adds the op that brings the store's list of groups up to date, if it is not.
@@ -79,8 +134,8 @@ func (b *Build) listGroups() error {
 	return nil
 }
 
-// marks returns the prefixes of the indexes that are built, and removes all other marks: those of removed or redefined
-// indexes, and those of unregistered tables, whose entries this fold would not maintain.
+// marks returns the prefixes of the indexes that are built. It adds the ops that remove all other marks: those of
+// removed or redefined indexes, and those of unregistered tables, whose entries this fold would not maintain.
 func (b *Build) marks(ctx context.Context) (map[string]bool, error) {
 	want := map[string]*index{}  // by mark
 	checked := map[string]bool{} // the marks that a migration has set
@@ -99,10 +154,7 @@ func (b *Build) marks(ctx context.Context) (map[string]bool, error) {
 		}
 		return nil
 	})
-	if err != nil {
-		return nil, err
-	}
-	return built, b.flush(ctx, false)
+	return built, err
 }
 
 // sweep removes every entry that does not belong to a built index.
@@ -151,40 +203,58 @@ func (b *Build) sweepBatch(ctx context.Context, from []byte, keep [][]byte) (nex
 
 // build adds the entries of the missing indexes in one pass over the rows, and then their marks. The caller flushes the
 // last batch.
-func (b *Build) build(ctx context.Context, x Table, missing []index) error {
-	x.list = missing
-	progress := Progress{Table: x.codec.Name, Index: indexNames(missing)}
-	_, err := x.eachRow(ctx, b.Store, nil, func(string, *rowcodec.Row) (bool, error) { progress.Total++; return true, nil })
+func (b *Build) build(ctx context.Context, t tableBuild) (err error) {
+	x, has := &t.Table, capability.Of(b.Store)
+	p := Progress{Table: x.codec.Name, Index: indexNames(x.list), Done: t.at.Done}
+	bounds := x.codec.Bounds(x.codec.Schema.Prefix())
+	p.Total, err = progress.Count(ctx, b.Store, has.Usage, bounds, func(key []byte) bool {
+		return x.codec.Schema.Matches(store.NATSKey(key))
+	})
 	if err != nil {
 		return err
 	}
+	meter := progress.Meter{
+		Log: b.Log, Work: "building the indexes of table " + p.Table, Dir: has.Scratch,
+		Total: func() uint64 { return p.Total },
+	}
+	meter.Begin(p.Done)
+	defer meter.End()
 	var set entrySet
 	var scratch rowcodec.Scratch
-	for from := []byte(nil); progress.Total > 0; {
-		if from, err = x.eachRow(ctx, b.Store, from, func(key string, row *rowcodec.Row) (bool, error) {
-			progress.Done++
+	for {
+		var rows uint64
+		t.at.Next, err = x.eachRow(ctx, b.Store, t.at.Next, func(key string, row *rowcodec.Row) (bool, error) {
+			rows++
 			x.entries(&set, &scratch, key, row)
 			for i := range set.len() {
 				b.add(store.Op{Key: bytes.Clone(set.at(i))})
 			}
 			return !b.full(), nil
-		}); err != nil {
+		})
+		if err != nil {
 			return err
 		}
-		if from == nil {
+		p.Add(rows, t.at.Next == nil)
+		if t.at.Next == nil {
 			break // the rest is committed with the marks
 		}
+		t.at.Done = p.Done
+		b.add(t.at.Op(x.checkpointName()))
 		if err := b.flush(ctx, true); err != nil {
 			return err
 		}
-		b.report(progress)
+		meter.Set(p.Done)
+		b.report(p)
 	}
-	for i := range missing {
-		b.add(store.Op{Key: x.mark(&missing[i]), Value: []byte(missing[i].Definition())})
+	if t.at.Done > 0 {
+		b.add(t.at.Op(x.checkpointName()))
 	}
-	if progress.Total > 0 {
-		b.report(progress)
-		b.Log.Info("fold: indexes built", "table", progress.Table, "index", progress.Index, "rows", progress.Done)
+	for i := range x.list {
+		b.add(store.Op{Key: x.mark(&x.list[i]), Value: []byte(x.list[i].Definition())})
+	}
+	if p.Done > 0 {
+		b.report(p)
+		b.Log.Info("fold: indexes built", "table", p.Table, "index", p.Index, "rows", p.Done)
 	}
 	return nil
 }

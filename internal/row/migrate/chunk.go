@@ -15,6 +15,7 @@ type chunk struct {
 	keys    []storedKey
 	records []byte // see keep
 	next    []byte // the store key at which the next chunk begins, or nil
+	checked bool   // an interrupted scan has judged its keys
 	err     error
 }
 
@@ -22,7 +23,7 @@ type chunk struct {
 func (c *chunk) addKey() *storedKey {
 	c.keys = slices.Grow(c.keys, 1)[:len(c.keys)+1]
 	k := &c.keys[len(c.keys)-1]
-	*k = storedKey{parsed: k.parsed}
+	*k = storedKey{parsed: k.parsed, checked: c.checked}
 	return k
 }
 

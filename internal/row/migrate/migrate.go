@@ -11,12 +11,16 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/typedfold/fold/internal/capability"
 	"github.com/typedfold/fold/internal/row/index"
 	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/internal/store/layout"
+	"github.com/typedfold/fold/internal/store/progress"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/schema"
 	"github.com/typedfold/fold/runtime/store"
+
+	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 )
 
 // metaFields, followed by the full name of a table's message, is the name of its schema.Table.FieldRecord.
@@ -47,6 +51,8 @@ type Migration struct {
 	Log        *slog.Logger
 	OnProgress func(index.Progress) // may be nil
 	BatchRows  int                  // rows checked per batch
+	// Adopted is true if the store has just come from an artifact. Its rows are then judged like those of a new node.
+	Adopted bool
 }
 
 // Begin commits ops with the schemas that need no refold, and returns the scan of each table. The caller must run them all.
@@ -72,6 +78,7 @@ func (m *Migration) begin(ctx context.Context, ops []store.Op, plans []*tablePla
 		if err := p.compareRules(m.Store); err != nil {
 			return nil, err
 		}
+		p.rulesChanged = p.rulesChanged || p.lenient && m.Adopted
 		rows, err := p.rowsToCheck(ctx, m.Store)
 		name := p.table.Codec.Name
 		scan := &Scan{m: m, plan: p, progress: index.Progress{Table: name, Total: rows}}
@@ -147,6 +154,30 @@ func Compare(ctx context.Context, artifact store.Snapshot, tables []Table) (conf
 	return conflicts, droppedTable(plans, artifact.Cursor()), err
 }
 
+// MayHalt reports whether an artifact may have a value that a table with ON_REJECT_HALT rejects.
+func MayHalt(ctx context.Context, artifact store.Snapshot, tables []Table) (bool, error) {
+	for _, t := range tables {
+		s := t.Codec.Schema
+		if s.OnReject != foldv1.OnReject_ON_REJECT_HALT {
+			continue
+		}
+		rules, err := store.Meta(artifact, index.RulesMark(string(s.Message)))
+		if err != nil || !bytes.Equal(rules, rulesOf(&t)) {
+			return true, err
+		}
+		rejected := false
+		rejections := store.WithPrefix(layout.RejectionPrefix(s.Prefix()))
+		err = store.Each(ctx, artifact, rejections, func(store.Iterator) (bool, error) {
+			rejected = true
+			return false, nil
+		})
+		if rejected || err != nil {
+			return true, err
+		}
+	}
+	return false, nil
+}
+
 // droppedTable returns a table that keeps the rows which age out although the store has dropped such rows, or "".
 func droppedTable(plans []*tablePlan, cursor kv.Cursor) string {
 	for _, p := range plans {
@@ -172,21 +203,31 @@ type tablePlan struct {
 	rules                []byte   // the result of rulesOf
 	rulesChanged         bool     // accepted rows may not pass those
 	storedRules          []byte
+	// lenient is true if an accepted row passes the rules only with Trial.AnySpelling.
+	lenient bool
 	// refoldOnRollback marks the record for earlier versions of fold, which try rejected values again only in a refold.
 	refoldOnRollback bool
 }
+
+// lenientSuffix ends the record of the rules if tablePlan.lenient is true.
+const lenientSuffix = " lenient"
 
 // compareRules finds out whether other rules than the table's have accepted rows in g.
 func (p *tablePlan) compareRules(g store.Getter) (err error) {
 	p.unchecked, err = index.Unchecked(g, p.table.Codec.Schema)
 	p.rules = rulesOf(&p.table)
-	p.rulesChanged = !bytes.Equal(p.storedRules, p.rules)
+	stored, lenient := bytes.CutSuffix(p.storedRules, []byte(lenientSuffix))
+	p.rulesChanged, p.lenient = !bytes.Equal(stored, p.rules), lenient
 	return err
 }
 
 // rulesRecord returns the op that records that all accepted rows pass the table's rules.
 func (p *tablePlan) rulesRecord() store.Op {
-	return store.Op{Key: store.MetaKey(index.RulesMark(p.message())), Value: p.rules}
+	op := store.Op{Key: store.MetaKey(index.RulesMark(p.message())), Value: p.rules}
+	if p.lenient {
+		op.Value = slices.Concat(p.rules, []byte(lenientSuffix))
+	}
+	return op
 }
 
 func (p *tablePlan) message() string { return string(p.table.Codec.Schema.Message) }
@@ -242,17 +283,20 @@ func storesText(ctx context.Context, g store.Getter, c *rowcodec.Table, text []b
 	return found, err
 }
 
-// rowsToCheck returns the number of stored values that the schema change requires to be checked again.
-func (p *tablePlan) rowsToCheck(ctx context.Context, g store.Getter) (n uint64, err error) {
-	if p.verdict.Class == schema.Refold || p.unchecked {
-		err = p.table.Codec.EachStored(ctx, g, nil, func(key string, _ store.Iterator) (bool, error) {
-			if p.table.Owns(key) {
-				n++
-			}
-			return true, nil
-		})
+// rowsToCheck returns about how many stored values the schema change requires to be checked again.
+func (p *tablePlan) rowsToCheck(ctx context.Context, s store.Store) (uint64, error) {
+	if p.verdict.Class != schema.Refold && !p.unchecked {
+		return 0, nil
 	}
-	return n, err
+	return p.countRows(ctx, s)
+}
+
+func (p *tablePlan) countRows(ctx context.Context, s store.Store) (uint64, error) {
+	c := p.table.Codec
+	return progress.Count(ctx, s, capability.Of(s).Usage, c.Bounds(c.Schema.Prefix()), func(stored []byte) bool {
+		key := store.NATSKey(stored)
+		return c.Schema.Matches(key) && p.table.Owns(key)
+	})
 }
 
 func (p *tablePlan) conflict() Conflict {

@@ -33,7 +33,8 @@ func MayHaveMissed(a protocol.Arrival) bool { return a.Skip.Open || !a.CaughtUpB
 // Decide reports whether the values before an update must be erased. mayHaveMissed is true unless the node is sure that it has
 // received the key's previous message. That may have been a purge marker, which a later write removes from the bucket.
 func Decide(t Table, op kv.Op, reason kv.Reason, mayHaveMissed bool) (c Class, erases bool) {
-	purged := op == kv.OpPurge || op == kv.OpDelete && reason == kv.ReasonRepair
+	// A repair can't tell a purge from a delete. Its rows are scattered, so erasing them rewrites most of the store.
+	purged := op == kv.OpPurge || op == kv.OpDelete && reason == kv.ReasonRepair && (t.Redacted || t.NoJournal)
 	switch {
 	case t.Redacted:
 		return Urgent, purged || mayHaveMissed

@@ -15,6 +15,8 @@ const (
 	MetaLoading = "loading"
 	// MetaSettled holds the settled revision, in decimal, while that is below the cursor.
 	MetaSettled = "settled"
+	// MetaMirrored and MetaCaughtUp record checks that the store's follower has made. Without them it checks again.
+	MetaMirrored, MetaCaughtUp = "mirrored", "caught-up"
 )
 
 // Facts is what a store records about itself.

@@ -29,6 +29,12 @@ const (
 	SocketFile = "fold.sock"
 	// ArtifactsFolder holds the artifacts that are on their way to or from a peer.
 	ArtifactsFolder = "artifacts"
+	// AdoptionFile holds the first commit of a store that was made from an artifact's files.
+	AdoptionFile = "adoption.json"
+	// DownloadFolder, inside ArtifactsFolder, holds the files of a download that may be resumed.
+	DownloadFolder = "download"
+	// ProgressFile says how far a start has come with a pass over a table.
+	ProgressFile = "progress.json"
 	// ScratchPattern matches the files in which a repair sorts keys. Each loses its name as soon as it is open.
 	ScratchPattern = "fold-repair-*.tmp"
 	// AsideFolder holds the last damaged store. It is inside the directory, since that may be a mount point.
@@ -63,6 +69,8 @@ const (
 	MovedHome
 	// SetAside files go with a damaged store to AsideFolder.
 	SetAside
+	// FromArtifact files are those that a new node takes from an artifact.
+	FromArtifact
 
 	stays Handling = 0
 )
@@ -83,8 +91,9 @@ func matching(pattern string, h Handling) file {
 // files has everything that a node puts into its directory. Any other file may be the user's, and is left alone.
 var files = []file{
 	// Pebble's files. An overlapping process gets them from an export.
-	matching(`marker\.manifest\..*`, Marker),
-	matching(`\d{6,}\.(sst|log|blob)|(MANIFEST|OPTIONS)-\d+|marker\.format-version\..*`, MovedHome|SetAside),
+	matching(`marker\.manifest\..*`, Marker|FromArtifact),
+	matching(`\d{6,}\.(sst|log|blob)|(MANIFEST|OPTIONS)-\d+|marker\.format-version\..*`,
+		MovedHome|SetAside|FromArtifact),
 	named("LOCK", stays),
 
 	named(JournalFolder, Copied|MovedHome|SetAside),
@@ -92,6 +101,7 @@ var files = []file{
 	named(PermitFile, Copied|MovedHome|SetAside),
 	named(OriginFile, CopiedIfDamaged|MovedHome),
 	named(DamageFile, Copied|CopiedIfDamaged|MovedHome|SetAside),
+	named(AdoptionFile, MovedHome|SetAside),
 	named(consumerName, MovedHome),
 	named(StartingFile, MovedHome),
 	named(MirrorFile, Copied|MovedHome),
@@ -109,6 +119,8 @@ var files = []file{
 	// Work in progress.
 	named(ArtifactsFolder, stays),
 	named(OriginFile+".tmp", stays),
+	named(ProgressFile, stays),
+	named(ProgressFile+".tmp", stays),
 	matching(`temporary\.\d+\.dbtmp|\.fold-artifact-.*|fold-repair-\d+\.tmp|\.adopt-log\.json-\d+|\.sock\d+`, stays),
 }
 

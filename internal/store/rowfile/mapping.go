@@ -17,6 +17,8 @@ const (
 	checkEvery = 250 * time.Millisecond
 	// evictionPause is how long a mapping is not read after one of its pages has left memory, since more are likely to.
 	evictionPause = 5 * time.Second
+	// loadEvery is the number of misses for each that loads its pages. It is prime, since reads may come in cycles.
+	loadEvery = 31
 )
 
 var (
@@ -34,6 +36,7 @@ type mapping struct {
 	// groups has the last check of each group: its time in the high half, and a bit for each page in memory in the low half.
 	groups      []atomic.Uint64
 	pausedUntil atomic.Int64 // as a duration since began
+	missed      atomic.Uint32
 	refused     func(cause error)
 }
 
@@ -111,10 +114,34 @@ func (m *mapping) inMemory(page int64, now time.Duration) bool {
 		m.pausedUntil.Store(int64(now + evictionPause))
 	}
 	m.groups[i].Store(uint64(ticks(now))<<32 | uint64(pages))
-	if pages&bit == 0 && m.readAhead {
-		prefetch(m.group(i))
-	}
 	return pages&bit != 0
+}
+
+// misses reports whether the first page of a range is known to be on disk only. m may be nil.
+//
+// One miss in loadEvery begins to load the range. So the rows that are read often come into memory, while those of a
+// file that does not fit displace few pages of the store.
+func (m *mapping) misses(off int64, size int, now time.Duration) bool {
+	end := off + int64(size)
+	if m == nil || end > int64(len(m.mem)) {
+		return false
+	}
+	page := off >> m.pageBits
+	pages := m.mem[page<<m.pageBits : end]
+	if last := m.groups[page/groupPages].Load(); uint32(last)&(1<<(page%groupPages)) != 0 {
+		return false
+	} else if uint32(last>>32) != ticks(now) { // it may have been loaded or written since
+		if present, err := pagesInMemory(pages[:1]); err != nil || present != 0 {
+			return false
+		}
+	}
+	if m.readAhead {
+		pages = m.group(page / groupPages)
+	}
+	if m.missed.Add(1)%loadEvery == 0 {
+		prefetch(pages)
+	}
+	return true
 }
 
 // ticks returns a duration in units of about 17 ms. It wraps after two years.

@@ -7,6 +7,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"github.com/typedfold/fold/internal/testkit"
 )
 
@@ -34,6 +36,19 @@ func TestOnlyPagesInMemoryAreReadFromTheMapping(t *testing.T) {
 		check("a page in memory", far, true)
 		check("a hole", far/2, false)
 		check("partly a hole", far-1, false)
+
+		// A reader leaves a page on disk to the store, while the file's writer waits for it.
+		rows, now := &file{File: testkit.Value(vfs.Default.Open(f.Name())), mapped: m}, m.now()
+		defer rows.Close()
+		for _, read := range []struct {
+			off  int64
+			wait bool
+			want error
+		}{{far, false, nil}, {size - 2, false, errCold}, {size - 2, true, nil}} {
+			if err := rows.read(make([]byte, 2), read.off, &now, read.wait); err != read.want {
+				t.Errorf("a read at %d with wait %t: %v, want %v", read.off, read.wait, err, read.want)
+			}
+		}
 
 		testkit.Must(t, f.Truncate(far))
 		check("a truncated page", far, false)

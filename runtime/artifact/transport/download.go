@@ -46,11 +46,17 @@ func (t *Transport) fetch(ctx context.Context, m artifact.Manifest, good func() 
 	if err != nil {
 		return err
 	}
-	defer body.Close()
+	r := &payloadReader{body: body, total: info.Size, good: good}
+	defer func() { _ = r.body.Close() }()
 	if want := m.PackedSize(); m.Schema >= 3 && info.Size != want { // slipstream packs differently
 		return &artifact.InvalidError{What: name, Reason: fmt.Sprintf("the payload has %d bytes, the manifest says %d", info.Size, want)}
 	}
-	r := &payloadReader{body: body, total: info.Size, good: good}
+	if ranged, ok := t.store.(objects.Ranged); ok {
+		r.from = func(offset int64) (io.ReadCloser, error) {
+			body, _, err := ranged.GetFrom(ctx, key, offset) // each file has a hash, so it need not be the same object
+			return body, err
+		}
+	}
 	if t.progress != nil {
 		r.moved = func(done int64) { t.progress(Progress{Name: name, Done: done, Total: info.Size}) }
 	}
@@ -95,14 +101,47 @@ func (t *Transport) missing(ctx context.Context, m *artifact.Manifest, cause err
 
 // payloadReader reads a payload and records the first read error.
 type payloadReader struct {
-	body        io.Reader
+	body        io.ReadCloser
 	done, total int64
+	skipped     int64            // bytes of done that body has yet to pass
 	moved       func(done int64) // progress callback; may be nil
 	good        func() error     // final check; may be nil
 	failed      error
+
+	from func(offset int64) (io.ReadCloser, error) // may be nil
+}
+
+// Seek only moves forward from the current position.
+func (r *payloadReader) Seek(offset int64, whence int) (int64, error) {
+	if whence != io.SeekCurrent || offset < 0 {
+		return 0, errors.ErrUnsupported
+	}
+	r.done, r.skipped = r.done+offset, r.skipped+offset
+	return r.done, nil
+}
+
+// catchUp brings body to the position of the last Seek.
+func (r *payloadReader) catchUp() error {
+	skipped := r.skipped
+	r.skipped = 0
+	if r.from != nil {
+		body, err := r.from(r.done)
+		if err == nil {
+			_ = r.body.Close() // it was only read
+			r.body = body
+		}
+		if !errors.Is(err, objects.ErrNoRanges) {
+			return err
+		}
+	}
+	_, err := io.CopyN(io.Discard, r.body, skipped)
+	return err
 }
 
 func (r *payloadReader) Read(b []byte) (int, error) {
+	if r.failed == nil && r.skipped > 0 {
+		r.failed = r.catchUp()
+	}
 	if r.failed != nil {
 		return 0, r.failed
 	}

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -93,4 +95,37 @@ func TestDownloadMeetsAPrune(t *testing.T) {
 			t.Errorf("%v after %d streams", err, line.opened)
 		}
 	})
+}
+
+// A process that is restarted during a download fetches only the files that it lacks.
+func TestALaterDownloadSkipsTheFilesThatHaveArrived(t *testing.T) {
+	const fileBytes = 2 << 20
+	e := export(t, spec{log: logA, rev: 5, fill: fileBytes})
+	s, err := mem.Open(objects.Options{})
+	testkit.Must(t, err)
+	wantPublished(t, transportOn(t, s), e, liveAt(logA, 1, 5))
+	o := taken
+	o.Resume = filepath.Join(t.TempDir(), "kept")
+	fetch := func(after int64) (opened int64, err error) {
+		line := &brittle{Guarded: s, after: after}
+		err = transportOn(t, line).Import(testkit.Context(t), e.m, filepath.Join(t.TempDir(), "store"), o)
+		return line.opened, err
+	}
+	if _, err := fetch(e.m.PackedSize() - 1); !errors.Is(err, objects.ErrUnavailable) {
+		t.Fatalf("a download that lacks its last byte returns %v", err)
+	}
+	if opened, err := fetch(fileBytes / 10); err != nil || opened != 2 {
+		t.Fatalf("the next download returns %v after %d short reads, want no error after 2", err, opened)
+	}
+
+	kept := testkit.Value(filepath.Glob(filepath.Join(o.Resume, "*")))
+	testkit.Must(t, os.WriteFile(kept[0], make([]byte, testkit.Value(os.Stat(kept[0])).Size()), 0o600))
+	stale := filepath.Join(o.Resume, "of another artifact")
+	testkit.Must(t, os.WriteFile(stale, nil, 0o600))
+	if opened, err := fetch(e.m.PackedSize()); err != nil || opened != 1 {
+		t.Errorf("with a damaged file the download returns %v after %d reads, want no error after one", err, opened)
+	}
+	if _, err := os.Stat(stale); err == nil {
+		t.Errorf("%s was kept", stale)
+	}
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"errors"
+	"io"
 	"math"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/typedfold/fold/internal/capability"
 	"github.com/typedfold/fold/internal/store/groups"
+	"github.com/typedfold/fold/internal/store/progress"
 	"github.com/typedfold/fold/internal/store/rowfile"
 	"github.com/typedfold/fold/internal/sys/container"
 	"github.com/typedfold/fold/runtime/store"
@@ -42,6 +44,7 @@ func (s *snapshotGroups) Groups() (groups.File, uint64) {
 // openRows opens the row file, or removes it if the store does without. memTable is the size of the store's memtables.
 func (s *Store) openRows(memTable uint64) error {
 	s.groupHolder = capability.HoldGroups(s, (*storeGroups)(s))
+	capability.Of(s).Usage = s.usage
 	if s.opts.NoRowFile {
 		rowfile.Remove(s.opts.FS, s.path)
 		return nil
@@ -57,7 +60,8 @@ func (s *Store) openRows(memTable uint64) error {
 		MemoryLimit: container.Memory(),
 		BufferBytes: int(4 * min(memTable, 4<<20)),
 		Scan:        s.scanRows, Groups: groups.Parse(list.Bytes), Entries: s.scanEntries, StoredBytes: s.tableBytes,
-		Logger: s.opts.Logger.With("component", Backend),
+		CountRows: s.countRows,
+		Logger:    s.opts.Logger.With("component", Backend),
 	}
 	if s.opts.ReadOnly {
 		s.rows = rowfile.Open(c, s.applied.n, s.commitName())
@@ -76,6 +80,37 @@ func (s *Store) tableBytes() uint64 {
 		return 0
 	}
 	return uint64(m.Total().TablesSize)
+}
+
+// usage implements progress.Usage.
+func (s *Store) usage(lower, upper []byte) uint64 {
+	open, err := s.Iter(store.IterOptions{Lower: lower, Upper: upper}) // so that Close can't come in between
+	if err != nil {
+		return 0
+	}
+	defer func() { _ = open.Close() }()
+	return s.estimateUsage(lower, upper)
+}
+
+func (s *Store) estimateUsage(lower, upper []byte) uint64 {
+	var n uint64
+	if s.log.guard(func() (err error) { n, err = s.db.EstimateDiskUsage(lower, upper); return err }) != nil {
+		return 0
+	}
+	return n
+}
+
+// countRows implements rowfile.Config.CountRows. Like scanRows it takes no reference.
+func (s *Store) countRows() uint64 {
+	rows := store.WithPrefix([]byte{byte(store.SpaceData)})
+	c := progress.Counter{Usage: s.estimateUsage, Bounds: rows}
+	_ = s.scanRows(func(key, _ []byte) error { // the build fails too
+		if !c.Add(key, true) {
+			return io.EOF
+		}
+		return nil
+	})
+	return c.N
 }
 
 // commitName identifies the store's content, or returns nil if the store is empty or an older build wrote its last batch.

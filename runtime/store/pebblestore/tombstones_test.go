@@ -1,6 +1,7 @@
 package pebblestore
 
 import (
+	"errors"
 	"fmt"
 	"path"
 	"sync/atomic"
@@ -12,6 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -115,6 +117,43 @@ func TestTombstonesAreCompactedAgainAfterAStall(t *testing.T) {
 		time.Sleep(compactRest * longestCompaction)
 		if n := steps(); n > 10 {
 			t.Errorf("a scan takes %d steps", n)
+		}
+	})
+}
+
+// Pebble's own rule for tombstones would rewrite the whole index after each flush.
+func TestUpdatesOfAnIndexRewriteLittle(t *testing.T) {
+	const entries, flushes, updates = 200_000, 3, 1000
+	synctest.Test(t, func(t *testing.T) {
+		var written atomic.Uint64
+		events := &pebble.EventListener{CompactionEnd: func(c pebble.CompactionInfo) {
+			for _, table := range c.Output.Tables {
+				written.Add(table.Size)
+			}
+		}}
+		s := testkit.Value(Open("/fold", Options{FS: vfs.NewMem(), Durability: None, NoRowFile: true, Events: events}))
+		defer func() { testkit.Must(t, s.Close()) }()
+		entry := func(i, version int) []byte {
+			return fmt.Appendf(nil, "x%06d%x", i, uint64(i+version)*0x9e3779b97f4a7c15)
+		}
+		var b store.Batch
+		for i := range entries {
+			b.Ops = append(b.Ops, store.Op{Key: entry(i, 0)})
+		}
+		testkit.Must(t, errors.Join(s.Apply(t.Context(), &b, kv.CursorAt(1)), s.db.Flush()))
+		testkit.Must(t, s.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false))
+		size := s.tableBytes()
+		written.Store(0)
+		for flush := range flushes {
+			b.Ops = nil
+			for i := flush; i < entries; i += entries / updates {
+				b.Ops = append(b.Ops, store.Op{Key: entry(i, 0), Delete: true}, store.Op{Key: entry(i, 1)})
+			}
+			testkit.Must(t, errors.Join(s.Apply(t.Context(), &b, kv.CursorAt(1)), s.db.Flush()))
+			time.Sleep(time.Minute)
+		}
+		if got := written.Load(); got > size*3/2 {
+			t.Errorf("compactions have written %d bytes, want no more than one rewrite of the index's %d", got, size)
 		}
 	})
 }

@@ -299,6 +299,10 @@ ordinary-bench: bench-programs ## Measure a node on a day without faults beside 
 pod-bench: bench-programs ## Measure the memory of a node in a small pod; FLAGS='-rows 200000 -pad 4000'
 	.tmp/bench/pod $(FLAGS)
 
+.PHONY: scale-bench
+scale-bench: bench-programs ## Measure the life of a large fold; FLAGS='-rows 50000000 -timeout 3h'
+	.tmp/bench/scale $(FLAGS)
+
 .PHONY: peers
 peers: bench-programs ## Measure a node beside slipstream (needs Rust, clang and libclang)
 	$(BENCH)/ordinary/slipstream/build.sh .tmp/peers

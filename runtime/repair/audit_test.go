@@ -386,10 +386,13 @@ func TestAuditSkipsTheUnlistedRowsThatAreKept(t *testing.T) {
 			return protocol.RowKept
 		}
 		_, err := g.audit(t, q)
-		r, left := &g.report, len(contents(t, g.store))
-		if err != nil || r.Rows != 102 || r.Deleted != 99 || left != 201 {
-			t.Errorf("the audit returns %v, has read %d rows and removed %d, and leaves %d; want 102, 99 and 201",
-				err, r.Rows, r.Deleted, left)
+		if r := &g.report; err != nil || r.Rows != 102 || r.Deleted != 99 {
+			t.Errorf("the audit returns %v, has read %d rows and removed %d; want 102 and 99", err, r.Rows, r.Deleted)
+		}
+		for _, c := range g.folder.taken {
+			if !strings.HasPrefix(c.Key, "token.") || c.Key == "token.50" {
+				t.Errorf("the audit removes %s", c.Key)
+			}
 		}
 	})
 }

@@ -19,6 +19,8 @@ const (
 	evictionPause = 5 * time.Second
 	// loadEvery is the number of misses for each that loads its pages. It is prime, since reads may come in cycles.
 	loadEvery = 31
+	// smallFile is the size up to which a few reads bring a whole file into memory.
+	smallFile = 8 << 20
 )
 
 var (
@@ -32,6 +34,7 @@ type mapping struct {
 	mem       []byte
 	pageBits  int
 	readAhead bool
+	small     bool
 	began     time.Time
 	// groups has the last check of each group: its time in the high half, and a bit for each page in memory in the low half.
 	groups      []atomic.Uint64
@@ -44,6 +47,7 @@ type mapping struct {
 // in memory. It calls refused then, and so does a read if the system begins to refuse later.
 func newMapping(fd uintptr, size int64, readAhead bool, refused func(cause error)) *mapping {
 	m := &mapping{pageBits: bits.TrailingZeros(uint(os.Getpagesize())), readAhead: readAhead, refused: refused}
+	m.small = size <= smallFile
 	groups := (3*size+4<<20)>>m.pageBits/groupPages + 1
 	var err error
 	if m.mem, err = mapFile(fd, groups*groupPages<<m.pageBits); err != nil {
@@ -117,7 +121,8 @@ func (m *mapping) inMemory(page int64, now time.Duration) bool {
 	return pages&bit != 0
 }
 
-// misses reports whether the first page of a range is known to be on disk only. m may be nil.
+// misses reports whether a reader should leave a range to the store, because its first page is on disk only. A small
+// file is loaded instead. m may be nil.
 //
 // One miss in loadEvery begins to load the range. So the rows that are read often come into memory, while those of a
 // file that does not fit displace few pages of the store.
@@ -138,10 +143,10 @@ func (m *mapping) misses(off int64, size int, now time.Duration) bool {
 	if m.readAhead {
 		pages = m.group(page / groupPages)
 	}
-	if m.missed.Add(1)%loadEvery == 0 {
+	if m.small || m.missed.Add(1)%loadEvery == 0 {
 		prefetch(pages)
 	}
-	return true
+	return !m.small
 }
 
 // ticks returns a duration in units of about 17 ms. It wraps after two years.

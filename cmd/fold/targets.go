@@ -44,7 +44,7 @@ type target struct {
 	Store  *storeSummary    `json:"store,omitempty"`
 	Error  string           `json:"error,omitempty"`
 	Hint   string           `json:"hint,omitempty"`
-	// Starting is set for a store on which a process is starting, while that works on a whole table.
+	// Starting holds the progress of a starting node that is checking rows or building indexes.
 	Starting *share.State `json:"starting,omitempty"`
 	// Rejected has the first rejections.
 	Rejected []foldhttp.RejectedKey `json:"rejected,omitempty"`

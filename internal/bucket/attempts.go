@@ -5,7 +5,7 @@ import "time"
 // This file decides what a refusal proves. As a partition heals, a deposed stream leader and its successor can both get
 // a message, and both reply. The deposed one refuses it at once, from its stale copy, and the other one stores it.
 
-// Attempts is what the refusals of one call's messages prove. The zero value means that none is or will be stored.
+// Attempts tracks the refused attempts of one call. The zero value means that none is or will be stored.
 type Attempts struct {
 	// Open is true if a refused attempt may be stored, now or later.
 	Open bool
@@ -23,7 +23,7 @@ func (a Attempts) supersededBy(expected uint64) bool {
 	return expected == a.expected || expected == a.clearAt && expected != 0
 }
 
-// Refused is a stream leader's refusal of one attempt.
+// Refused describes a stream leader's refusal of one attempt.
 type Refused struct {
 	// Expected is the highest revision that the attempt expected of a key. Creates is true if it expected no message.
 	Expected uint64
@@ -77,7 +77,7 @@ const (
 	FateAbsent
 )
 
-// Evidence is what a writer has found out since its last attempt.
+// Evidence holds the results of a writer's checks since its last attempt.
 type Evidence struct {
 	// Own is true if a message with the call's ID was read, or was named by the leader as the original of a duplicate.
 	Own bool

@@ -1,6 +1,7 @@
 package natskv_test
 
 import (
+	"errors"
 	"testing"
 
 	"github.com/typedfold/fold/internal/testkit"
@@ -91,8 +92,14 @@ func TestServersOf2120InAMixedCluster(t *testing.T) {
 	wantErr(t, err, nil)
 
 	lead(newer)
-	_, err = viaOlder.bucket.WriteBatch(ctx, createAndPut())
+	// A client that still takes the leader for 2.12.0 sends no ID, so it can't check a refusal just after an election.
+	testkit.Eventually(t, "the batch has a known outcome", func() bool {
+		_, err = viaOlder.bucket.WriteBatch(ctx, createAndPut())
+		return !errors.Is(err, kv.ErrOutcomeUnknown)
+	})
 	wantErr(t, err, kv.ErrKeyExists)
+	_, err = viaOlder.bucket.Entry(ctx, "other")
+	wantErr(t, err, kv.ErrKeyNotFound)
 	_, err = viaOlder.bucket.InstallFence(ctx, "a")
 	wantErr(t, err, nil)
 }

@@ -16,6 +16,8 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	node "github.com/typedfold/fold"
+	"github.com/typedfold/fold/internal/row/index"
+	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/rig"
@@ -243,6 +245,33 @@ func TestFilesAreAdoptedOnlyWhereThatIsRight(t *testing.T) {
 				t.Errorf("the restored node lacks the last row: %v", got)
 			}
 		})
+	}
+}
+
+// A store keeps serving a row that an earlier version accepted under a doubtful key, and a new node rejects that row.
+func TestAdoptionRejectsARowThatOnlyAnOldStoreServes(t *testing.T) {
+	t.Parallel()
+	a, dir, ctx := newAdoption(t, "CODEC_PROTO", true), t.TempDir(), testkit.Context(t)
+	fills := itemRelease{options: "bind: BIND_FILL"}
+	a.fill(3)
+	testkit.Must(t, a.open(fills, false, dir).Close())
+	a.log.Set("item.node_1", rig.ItemProto("", 1, "doubtful", 0))
+	entry := testkit.Value(a.log.Entry(ctx, "item.node_1"))
+	old := testkit.Value(pebblestore.Open(dir, pebblestore.Options{BallastBytes: -1}))
+	unchecked := &store.Batch{Updates: []kv.Update{entry.Update}, Ops: []store.Op{
+		{Key: store.MetaKey(index.RulesMark("item.v1.Item")), Delete: true},
+		{Key: store.MetaKey(rowcodec.MetaCount + "item.v1.Item"), Delete: true},
+	}}
+	testkit.Must(t, errors.Join(old.Apply(ctx, unchecked, kv.CursorAt(entry.Version.Seq())), old.Close()))
+
+	exporter := a.open(fills, false, dir)
+	if n, err := exporter.Tables.Count(ctx, runtime.PrefixOf(rig.ItemKey{}, 1)); n != 4 {
+		t.Fatalf("the exporter serves %d rows (%v), want 4", n, err)
+	}
+	a.export(exporter)
+	a.evictAll()
+	if got := a.compare(fills, false, true); got["count"] != "3 <nil>" {
+		t.Errorf("the new node has %v, want 3 rows", got)
 	}
 }
 

@@ -63,6 +63,7 @@ func (r *Rows) untilBuild() time.Duration {
 
 // Run writes changes to the file, and builds a new one when needed, until ctx is done.
 func (r *Rows) Run(ctx context.Context) {
+	r.removeStale()
 	var retry <-chan time.Time
 	for {
 		settled := r.await(ctx, retry)
@@ -212,6 +213,7 @@ func (r *Rows) Close(commit []byte) {
 	if r == nil {
 		return
 	}
+	r.removeStale()
 	if !r.cfg.ReadOnly {
 		_, _, _ = r.catchUp() // which removes the file if it fails
 	}
@@ -260,6 +262,13 @@ func (r *Rows) remove(f *file) {
 		_ = r.cfg.FS.Remove(f.name)
 	}
 	r.countFiles(-1)
+}
+
+func (r *Rows) removeStale() {
+	for _, f := range r.stale {
+		r.remove(f)
+	}
+	r.stale = nil
 }
 
 // Remove removes the files from the directory of a store that does without them.

@@ -198,7 +198,11 @@ func (b *ProjectionBuilder) start(ctx context.Context) (_ *Projection, err error
 
 // open opens the tables in a store, after noting which of them are new to it or have changed.
 func (b *ProjectionBuilder) open(ctx context.Context, in *Builder) (*Fold, error) {
-	if err := projection.MarkIncomplete(ctx, in.store, in.name, b.tableNames()); err != nil {
+	former, err := migrate.FormerNames(ctx, in.store, migrationTables(in.tables))
+	if err != nil {
+		return nil, err
+	}
+	if err := projection.MarkIncomplete(ctx, in.store, in.name, b.tableNames(), former); err != nil {
 		return nil, err
 	}
 	if err := b.noteRefolds(ctx, in); err != nil {

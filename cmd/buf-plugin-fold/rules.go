@@ -100,8 +100,11 @@ func (r *rule) run(w check.ResponseWriter, q check.Request) {
 	for _, was := range tablesOf(q.AgainstFileDescriptors()) {
 		is := now[was.FullName()]
 		if is == nil || !schema.IsTable(is) {
+			is = successor(q, was)
+		}
+		if is == nil {
 			if r.gone {
-				gone(w, q, was, is)
+				gone(w, q, was, now[was.FullName()])
 			}
 			continue
 		}
@@ -118,6 +121,29 @@ func (r *rule) run(w check.ResponseWriter, q check.Request) {
 		}
 		r.compare(w, p)
 	}
+}
+
+// successor returns the new table that takes the keys of a removed one, or nil unless there is exactly one. A store
+// takes it for the same table under another name.
+func successor(q check.Request, was protoreflect.MessageDescriptor) (found protoreflect.MessageDescriptor) {
+	before, problems := schema.Compile(was)
+	if len(problems) > 0 {
+		return nil
+	}
+	earlier := messages(q.AgainstFileDescriptors())
+	for _, is := range tablesOf(q.FileDescriptors()) {
+		after, problems := schema.Compile(is)
+		if old := earlier[is.FullName()]; len(problems) > 0 || old != nil && schema.IsTable(old) {
+			continue
+		}
+		if _, overlap := schema.Overlap(before, after); overlap {
+			if found != nil {
+				return nil
+			}
+			found = is
+		}
+	}
+	return found
 }
 
 func (r *rule) compare(w check.ResponseWriter, p *pair) {

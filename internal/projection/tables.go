@@ -34,12 +34,27 @@ func incomplete(g store.Getter, c kv.Cursor, tables []string) (names []string, e
 }
 
 // MarkIncomplete records which of the tables, given by the full names of their messages, are new to the store of a stream.
-// It must precede the migration, after which they look like the others.
-func MarkIncomplete(ctx context.Context, s store.Store, stream string, tables []string) error {
-	labels, err1 := layout.ReadLabels(s)
-	names, err2 := incomplete(s, s.Cursor(), tables)
-	if err := cmp.Or(err1, err2); err != nil || len(names) == 0 || labels.Bucket != stream {
+// It must precede the migration, after which they look like the others. former has the stored names of renamed tables.
+func MarkIncomplete(
+	ctx context.Context, s store.Store, stream string, tables []string, former map[string]string,
+) error {
+	labels, err := layout.ReadLabels(s)
+	if err != nil || labels.Bucket != stream {
 		return err
+	}
+	var names []string
+	for _, name := range tables {
+		stored := cmp.Or(former[name], name)
+		lacking, err := incomplete(s, s.Cursor(), []string{stored})
+		if err != nil {
+			return err
+		}
+		if len(lacking) > 0 { // under both names, in case the migration does not follow
+			names = append(names, slices.Compact([]string{stored, name})...)
+		}
+	}
+	if len(names) == 0 {
+		return nil
 	}
 	return s.Apply(ctx, &store.Batch{Ops: []store.Op{incompleteOp(names)}}, s.Cursor())
 }

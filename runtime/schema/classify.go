@@ -216,6 +216,8 @@ func (l *LineChange) classify(before, after recordLines, twice bool) {
 	switch {
 	case twice:
 		l.Class, l.Reason, l.Unknown = Breaking, "the line appears twice, which this version never writes", true
+	case l.Name == lineMessage && l.InOld && l.InNew:
+		l.classifyMessage(before, after)
 	case isFixed:
 		l.Class, l.Reason = fixed.class, fixed.reason
 	case strings.HasPrefix(l.Name, lineVar):

@@ -58,7 +58,7 @@ var spec = []struct {
 	unknown        bool
 	agedOut        bool
 }{
-	{"message", "t.v1.Route", "t.v1.Other", Breaking, false, false},
+	{"message", "t.v1.Route", "t.v1.Other", Refold, false, false},
 	{"message", "t.v1.Route", "", Breaking, false, false},
 	{"message", "", "t.v1.Route", Breaking, false, false},
 	{"bucket", "edge", "core", Breaking, false, false},

@@ -111,3 +111,17 @@ func (l *LineChange) classifyVar(before, after recordLines) {
 		l.Class, l.Reason = Refold, "the wider integer accepts all existing tokens, and more"
 	}
 }
+
+// classifyMessage classifies another name of the table's message or of its package. Neither keys nor values contain it,
+// and the fields are compared in any case.
+func (l *LineChange) classifyMessage(before, after recordLines) {
+	isIndex := func(name string) bool { return strings.HasPrefix(name, lineIndex) }
+	switch {
+	case len(before.types) == 0 || len(after.types) == 0:
+		l.Class, l.Reason = Refold, "the message has another name, and there is no record of its fields to compare"
+	case slices.ContainsFunc(after.names, isIndex):
+		l.Class, l.Reason = Reindex, "the message has another name, so its indexes have to be rebuilt"
+	default:
+		l.Class, l.Reason = Safe, "the message has another name, which keys and values don't contain"
+	}
+}

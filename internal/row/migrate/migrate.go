@@ -4,6 +4,7 @@ package migrate
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -61,6 +62,9 @@ func (m *Migration) Begin(ctx context.Context, ops []store.Op) ([]*Scan, []Confl
 	plans, conflicts, err := planTables(ctx, m.Store, m.Tables)
 	if err != nil || len(conflicts) > 0 {
 		return nil, conflicts, err
+	}
+	if err := m.moveRecords(ctx, plans); err != nil {
+		return nil, nil, err
 	}
 	scans, err := m.begin(ctx, ops, plans)
 	return scans, nil, err
@@ -191,9 +195,10 @@ func droppedTable(plans []*tablePlan, cursor kv.Cursor) string {
 
 // tablePlan is the comparison of one table with its stored schema.
 type tablePlan struct {
-	table  Table
-	stored string // its record in the store; "" for none
-	now    string
+	table    Table
+	storedAs string // the name of its message in the store
+	stored   string // its record in the store; "" for none
+	now      string
 	// storedFields and fields are the field records; the former is "" if an older version wrote the store.
 	storedFields, fields string
 	verdict              schema.Verdict
@@ -254,6 +259,7 @@ func planTable(ctx context.Context, g store.Getter, t Table, message string) (*t
 	}
 	table := t.Codec.Schema
 	p := &tablePlan{table: t, stored: string(stored), now: table.Record(), storedFields: string(fields), fields: table.FieldRecord()}
+	p.storedAs = message
 	if p.storedRules, err = store.Meta(g, index.RulesMark(message)); err != nil {
 		return nil, err
 	}
@@ -305,11 +311,13 @@ func (p *tablePlan) conflict() Conflict {
 
 // planTables compares the tables with the records of a store or an artifact.
 func planTables(ctx context.Context, g store.Getter, tables []Table) (plans []*tablePlan, conflicts []Conflict, err error) {
-	if conflicts, err = renamed(ctx, g, tables); err != nil {
+	former, conflicts, err := predecessors(ctx, g, tables)
+	if err != nil {
 		return nil, nil, err
 	}
 	for _, t := range tables {
-		p, err := planTable(ctx, g, t, string(t.Codec.Schema.Message))
+		message := string(t.Codec.Schema.Message)
+		p, err := planTable(ctx, g, t, cmp.Or(former[message], message))
 		if err != nil {
 			return nil, nil, err
 		}
@@ -322,24 +330,6 @@ func planTables(ctx context.Context, g store.Getter, tables []Table) (plans []*t
 		plans = append(plans, p)
 	}
 	return plans, conflicts, nil
-}
-
-// renamed returns a conflict for each table whose keys belonged to another message, which is no longer registered.
-func renamed(ctx context.Context, g store.Getter, tables []Table) (conflicts []Conflict, err error) {
-	records, err := unregistered(ctx, g, store.MetaSchema, tables)
-	for _, r := range records {
-		for _, t := range tables {
-			if _, overlap := schema.OverlapRecord(r.value, t.Codec.Schema); !overlap {
-				continue
-			}
-			p, err := planTable(ctx, g, t, r.message)
-			if err != nil {
-				return nil, err
-			}
-			conflicts = append(conflicts, p.conflict())
-		}
-	}
-	return conflicts, err
 }
 
 // MetaOwned, followed by the full name of a table's message, holds the name of its owner field. It is for commands that have a

@@ -53,7 +53,7 @@ func (p *tablePlan) records() []store.Op {
 // allowRollback lowers a verdict of Breaking if the program's schema precedes the stored one. The opposite of a compatible
 // change is often breaking, as for a new enum value or a retired index.
 func (p *tablePlan) allowRollback(ctx context.Context, g store.Getter) error {
-	earlier, err := store.Meta(g, metaEarlier+p.message())
+	earlier, err := store.Meta(g, metaEarlier+p.storedAs)
 	if err != nil {
 		return err
 	}

@@ -2,6 +2,7 @@ package fold
 
 import (
 	"cmp"
+	"fmt"
 	"path/filepath"
 	"strings"
 	"time"
@@ -96,8 +97,12 @@ func findMassDelete(s *inspection) {
 func findMassChange(s *inspection) {
 	for _, t := range s.Tables {
 		if c := t.MassChange; c != nil && s.now.Sub(c.Last) < recentFor {
-			s.add(massChangeHint(c, s.Store.Path),
-				"%d of %d rows of table %s overwritten and %d deleted within %s", c.Overwritten, c.Rows, t.Name, c.Removed, c.Within)
+			by := ""
+			if c.Author != "" {
+				by = fmt.Sprintf(", most often by %q", c.Author)
+			}
+			s.add(massChangeHint(c, s.Store.Path), "%d of %d rows of table %s overwritten and %d deleted within %s%s",
+				c.Overwritten, c.Rows, t.Name, c.Removed, c.Within, by)
 		}
 	}
 }

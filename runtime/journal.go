@@ -199,6 +199,7 @@ func (r *recorder) formerValue(key string, u *kv.Update) (v journal.Value, err e
 
 // place sets an entry's place in the log, if its update has one. It returns false if a re-list repeats what the store has.
 func (r *recorder) place(e *journal.Entry, u *kv.Update, injected bool) bool {
+	e.Author = u.Author
 	if !injected && !r.Repeats(u.Version.Seq()) {
 		e.At = protocol.Moment{Revision: u.Version.Seq(), UnixNano: u.UnixNano}
 		return true

@@ -27,6 +27,8 @@ type MassChange struct {
 	Purged uint64 `json:"purged,omitempty"`
 	// Rows counts the table's rows and the removed ones.
 	Rows uint64 `json:"rows"`
+	// Author is the commonest label of those writes. It is empty if more of them have none.
+	Author string `json:"author,omitempty"`
 }
 
 // DefaultMassDeleteAt is the default of Options.MassDeleteAt.
@@ -102,7 +104,7 @@ func (t *table) noteChurn(l *eventLink, old *rowcodec.Row, unmarked bool) {
 	}
 	update := churn.Update{
 		Key: u.Key, Revision: u.Version.Seq(), At: u.UnixNano, Written: old.UnixNano, Rows: t.churn.commit.Before,
-		Removed: removed, Unmarked: unmarked,
+		Removed: removed, Unmarked: unmarked, Author: u.Author,
 	}
 	if skip := t.churn.journal.skips[l.batch]; skip.Open {
 		update.SeenUntil = max(skip.After.UnixNano, old.UnixNano) // the first is 0 if it is unknown
@@ -159,7 +161,7 @@ func (k *tableSink) warnOfMassChanges() {
 		t.addChurn(&s)
 		if m := s.MassChange; m != nil && t.churn.changeWarnings.due(m.Last) {
 			k.log.Warn("fold: mass change", "table", t.Name, "overwritten", m.Overwritten, "removed", m.Removed,
-				"rows", m.Rows, "within", m.Within)
+				"rows", m.Rows, "within", m.Within, "author", m.Author)
 		}
 		if s.MassDelete != nil {
 			k.warnOfMassDelete(t, churn.Delete(*s.MassDelete))

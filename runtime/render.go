@@ -7,11 +7,11 @@ import (
 	"fmt"
 	"runtime/debug"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/typedfold/fold/internal/fold/failure"
 	"github.com/typedfold/fold/internal/fold/follower"
+	"github.com/typedfold/fold/internal/fold/settle"
 	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/sys/backoff"
 )
@@ -36,12 +36,27 @@ func (f *Fold) Render(ctx context.Context, render func(context.Context, *Snapsho
 	return cmp.Or(ctx.Err(), fmt.Errorf("render: %w", err))
 }
 
+type renderRevisionKey struct{}
+
+// RenderRevision returns the revision of the snapshot that a function of Render was called with, given the context of
+// that call. It returns 0 for any other context.
+func RenderRevision(ctx context.Context) uint64 {
+	revision, _ := ctx.Value(renderRevisionKey{}).(uint64)
+	return revision
+}
+
 // renderer is one call of Render.
 type renderer struct {
 	fold    *Fold
 	render  func(context.Context, *Snapshot) error
 	tables  []*table
 	changed chan struct{} // has a value if a commit may be newer than the last snapshot
+	called  bool
+	warned  throttle
+
+	// The mutex of renderers guards these.
+	calls   settle.RenderCalls
+	failure error // of the last call
 }
 
 // choose checks the arguments of Render, and sets r.tables.
@@ -82,11 +97,17 @@ func (r *renderer) run(ctx context.Context) error {
 	defer report.Close()
 
 	for failures := 0; ctx.Err() == nil; {
-		err := r.call(ctx)
+		snap, err := r.snapshot(ctx)
+		if errors.Is(err, follower.ErrStopped) {
+			return context.Cause(f.running)
+		} else if err == nil {
+			err = r.call(ctx, snap)
+		}
 		if ctx.Err() != nil {
 			break
 		}
 		report.Report(err)
+		f.sink.renderers.update(func() { r.calls, r.failure = r.calls.End(err == nil), err })
 		var retry <-chan time.Time
 		if err == nil {
 			failures = 0
@@ -108,16 +129,35 @@ func (r *renderer) run(ctx context.Context) error {
 	return context.Cause(ctx)
 }
 
-// call calls the function with a new snapshot. The text of a failure lacks the secrets of the rows.
-func (r *renderer) call(ctx context.Context) (err error) {
-	select {
-	case <-r.changed: // the snapshot has that commit
-	default:
+// snapshot waits until the tables are consistent, and returns a snapshot of them.
+func (r *renderer) snapshot(ctx context.Context) (*Snapshot, error) {
+	f, all := r.fold, &r.fold.sink.renderers
+	for {
+		still, err := f.follower.AwaitConsistent(ctx, !r.called, all.ranBefore > 0)
+		if err != nil {
+			return nil, err
+		}
+		all.update(func() {
+			r.calls = r.calls.Begin()
+			select {
+			case <-r.changed: // the snapshot has that commit
+			default:
+			}
+		})
+		snap, err := f.Snapshot()
+		if still == nil && r.warned.allow() {
+			f.sink.log.Warn("fold: the node has not caught up, so Render may get a part of a change")
+		}
+		if err != nil || still == nil || still() {
+			return snap, err
+		}
+		_ = snap.Close()
 	}
-	snap, err := r.fold.Snapshot()
-	if err != nil {
-		return err
-	}
+}
+
+// call calls the function, and closes the snapshot. The text of a failure lacks the secrets of the rows.
+func (r *renderer) call(ctx context.Context, snap *Snapshot) (err error) {
+	r.called = true
 	defer func() { _ = snap.Close() }()
 	defer func() {
 		if p := recover(); p != nil {
@@ -131,39 +171,7 @@ func (r *renderer) call(ctx context.Context) (err error) {
 		}
 		err = errors.New(err.Error()) // so that a timeout of the user's is not taken for an outage of NATS
 	}()
-	return r.render(ctx, snap)
-}
-
-// renderers has a fold's running calls of Render.
-type renderers struct {
-	mu  sync.Mutex
-	all []*renderer
-}
-
-func (s *renderers) add(r *renderer) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.all = append(s.all, r)
-}
-
-func (s *renderers) remove(r *renderer) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.all = slices.DeleteFunc(s.all, func(other *renderer) bool { return other == r })
-}
-
-// wake tells each renderer of a commit that has changed one of its tables. It does not wait.
-func (s *renderers) wake(batches []*follower.Batch) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, r := range s.all {
-		if slices.ContainsFunc(r.tables, func(t *table) bool { return t.changedBy(batches) }) {
-			select {
-			case r.changed <- struct{}{}:
-			default:
-			}
-		}
-	}
+	return r.render(context.WithValue(ctx, renderRevisionKey{}, snap.Cursor().Revision()), snap)
 }
 
 // changedBy reports whether committed batches have changed what the table's reads return. A rejection counts, since

@@ -35,6 +35,8 @@ type Change[K Key, V proto.Message] struct {
 	// revision and the node's time.
 	Revision Seq
 	Time     time.Time
+	// Author is the label that the writer has claimed, or "".
+	Author string
 }
 
 // Log yields the changes of the rows in a prefix after a time, oldest first. The zero time selects all that the journal has; for
@@ -45,6 +47,7 @@ func (t *Table[K, V]) Log(ctx context.Context, p Prefix[K], since time.Time) ite
 	return func(yield func(Change[K, V], error) bool) {
 		err := t.v.log(ctx, p.raw, since, func(c *journal.Change, k anyKey, before, after any) bool {
 			out := Change[K, V]{Key: *k.(*K), Op: c.Op, Rejected: c.Rejected, Revision: Seq(c.At.Revision), Time: time.Unix(0, c.At.UnixNano)}
+			out.Author = c.Author
 			out.Old, _ = before.(V)
 			out.New, _ = after.(V)
 			return yield(out, nil)

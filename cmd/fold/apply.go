@@ -29,6 +29,7 @@ type applyFlags struct {
 	table, undo, token              string
 	yes, dryRun, check, force, wait bool
 	waitTimeout                     time.Duration
+	demands                         demandFlags
 }
 
 func (p *program) applyVerb() *cobra.Command {
@@ -67,8 +68,10 @@ After an interruption, run the same command again.`, 0, &f.json, func(ctx contex
 	flags.BoolVar(&f.wait, "wait", false, "wait until every node serves the rows, also if none has changed; for 30s, or until a --timeout that you give")
 	flags.DurationVar(&f.waitTimeout, "wait-timeout", 30*time.Second, "time limit for the wait alone; its default does not apply if --timeout is given")
 	flags.StringArrayVar(&f.where, "where", nil, "wait only for the nodes with this `label=value`; may be given more than once")
+	f.demands.add(c)
 	addSecretsFlag(c, &f.showSecrets)
 	addTokenFlag(c, &f.token)
+	f.addAuthor(c)
 	flags.StringVar(&f.token, "token", "", "another name of --fencing-token; a `token` for the login belongs in $NATS_TOKEN")
 	f.tableFlags.add(c, time.Hour)
 	listAsAdvanced(c, "wait-timeout", "token")
@@ -95,7 +98,7 @@ func (f *applyFlags) validate(c *cobra.Command) error {
 	case f.waitTimeout <= 0:
 		return cli.Usage("use a duration such as 1m", "--wait-timeout must be positive, got %v", f.waitTimeout)
 	}
-	return nil
+	return f.demands.check(c, f.wait)
 }
 
 // applying is one run of fold apply, from the time that it has a plan.
@@ -168,7 +171,7 @@ func (a *applying) carryOut(ctx context.Context) error {
 		return a.write(ctx)
 	}
 	// The fleet is opened first, so that the wait notices a bucket that is re-created after the write.
-	nodes := fleetFlags{serverFlags: a.f.serverFlags, bucket: a.in.bucket, where: a.f.where}
+	nodes := fleetFlags{serverFlags: a.f.serverFlags, bucket: a.in.bucket, where: a.f.where, demandFlags: a.f.demands}
 	return nodes.with(ctx, a.program, a.f.timeout, func(fl *fleet.Fleet, where []fleet.Selector) error {
 		if err := a.write(ctx); err != nil {
 			return err
@@ -273,7 +276,7 @@ func (a *applying) awaitFleet(ctx context.Context, fl *fleet.Fleet, where []flee
 		return failure(noNodesHint(err), "%w", err)
 	case !errors.Is(err, fleet.ErrNotServed):
 		return err
-	case len(r.Rejected)+len(r.OutOfScope)+len(r.Duplicate) == 0:
+	case !isRefused(r):
 		err = &cli.Error{Code: cli.ExitUnreachable, Err: err, Advice: runtime.Hint(err)}
 	default:
 		err = &cli.Error{Code: cli.ExitFailed, Err: err, Advice: a.otherRejection(r) + runtime.Hint(err)}

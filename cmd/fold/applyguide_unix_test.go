@@ -3,6 +3,8 @@
 package main
 
 import (
+	"bytes"
+	"context"
 	"flag"
 	"fmt"
 	"os"
@@ -10,10 +12,12 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/testkit"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
@@ -75,6 +79,8 @@ func TestApplyGuide(t *testing.T) {
 			holdsAll(t, string(example), text)
 		case language == "text":
 			holdsAll(t, last, text)
+		case strings.Contains(text, "--min-nodes"):
+			last = deployToProxies(t, w, func(code int) string { return shell(text, code) })
 		case strings.Contains(text, "smoke-test"):
 			w.file("smoke-test.sh", "exit 9\n")
 			shell(text, 9)
@@ -87,4 +93,30 @@ func TestApplyGuide(t *testing.T) {
 	}
 	holdsAll(t, last, "edge-canary: 1 to add, 1 to change, 1 to delete")
 	w.holds(before)
+}
+
+// deployToProxies runs a job that two proxies refuse, and checks that it has reverted the rows. It returns the output.
+func deployToProxies(t *testing.T, w *applyWorld, job func(code int) string) string {
+	const bad = "no.such.host:80"
+	ctx, before := testkit.Context(t), w.values()
+	for _, name := range []string{"proxy-1", "proxy-2"} {
+		n, called := joinedNode(t, w.js, "edge", name, nil), make(chan struct{})
+		defer func() { testkit.Must(t, n.Close()) }()
+		first := sync.OnceFunc(func() { close(called) })
+		go n.Render(ctx, func(context.Context, *runtime.Snapshot) error {
+			first()
+			row, err := n.Held("route.acme.shop/2Eexample")
+			if bytes.Contains(row.Value, []byte(bad)) {
+				return fmt.Errorf("nginx -t: host not found in upstream %q", bad)
+			}
+			return err
+		})
+		testkit.Receive(t, "the first call", called)
+	}
+	good := testkit.Value(os.ReadFile(filepath.Join(w.dir, "routes/acme.yaml")))
+	w.file("routes/acme.yaml", strings.Replace(string(good), "10.0.0.8:80", bad, 1))
+	out := job(1)
+	w.holds(before)
+	w.file("routes/acme.yaml", string(good))
+	return out
 }

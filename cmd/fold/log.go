@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"math"
 	"strconv"
+	"strings"
 	"syscall"
 	"time"
 
@@ -72,29 +73,32 @@ type changeLine struct {
 	Op       string    `json:"op"`
 	Old      *rowLine  `json:"old,omitempty"`
 	New      *rowLine  `json:"new,omitempty"`
+	Author   string    `json:"author,omitempty"`
 }
 
 func (p *program) logVerb() *cobra.Command {
 	const use = "log " + selectionUse
-	f, since := &rowsFlags{}, &pointFlag{}
+	f, since, author := &rowsFlags{}, &pointFlag{}, ""
 	c := p.verb(use, "Print the changes in a fold's journal",
 		`Print the changes that a running fold or a stopped store has in its journal, oldest first: the time, the revision, the
-operation, the key, the old value and the new one, separated by tabs. On a terminal, long values are cut.
+operation, the key, the old value and the new one, separated by tabs. If the writer has labeled the change, its author
+follows. On a terminal, long values are cut.
 With --json, print one object per line.`+selectionHelp, 1, &f.json, func(ctx context.Context, args []string) error {
 			p.AllowClosedPipe = true
 			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error {
 				prog.paused.Store(true) // reports would mix with the changes
-				return p.printLog(ctx, f, since, args)
+				return p.printLog(ctx, f, since, author, args)
 			})
 		})
 	c.Args = cli.Args(1, math.MaxInt, "fold "+use)
 	since.add(c, "since", "print only the changes after this `point`")
+	c.Flags().StringVar(&author, "author", "", "print only the changes whose author contains this `text`")
 	f.addValueFlags(c)
 	f.commonFlags.add(c, time.Hour)
 	return c
 }
 
-func (p *program) printLog(ctx context.Context, f *rowsFlags, since *pointFlag, args []string) error {
+func (p *program) printLog(ctx context.Context, f *rowsFlags, since *pointFlag, author string, args []string) error {
 	var keys keyPrefix
 	tables, err := p.selectKeys(ctx, &keys, f.schema, args)
 	if err != nil {
@@ -117,6 +121,9 @@ func (p *program) printLog(ctx context.Context, f *rowsFlags, since *pointFlag, 
 	}
 	out := bufio.NewWriter(p.Stdout)
 	for _, c := range h.Changes {
+		if !strings.Contains(c.Author, author) {
+			continue
+		}
 		text, err := f.formatChange(c, tables, p.Width)
 		if err != nil {
 			return err
@@ -136,6 +143,7 @@ func (f *rowsFlags) formatChange(c *journal.Change, tables codecs, width int) (s
 	} else if c.Rejected {
 		l.Op = "rejected"
 	}
+	l.Author = c.Author
 	var before, after string
 	l.Old, before = f.journaled(c.Key, &c.Old, tables)
 	l.New, after = f.journaled(c.Key, &c.New, tables)
@@ -147,6 +155,8 @@ func (f *rowsFlags) formatChange(c *journal.Change, tables codecs, width int) (s
 		return cli.EscapeJSON(string(b)), err
 	case f.keys:
 		return text, nil
+	case l.Author != "":
+		return cli.TabbedLine(width, text, before, after, cli.Cell(l.Author)), nil
 	}
 	return cli.TabbedLine(width, text, before, after), nil
 }

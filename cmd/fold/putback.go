@@ -86,6 +86,7 @@ The exit code is then 1 if the fold has no such value for one of them.`, 1, &f.j
 	c.Flags().BoolVar(&f.rejected, "rejected", false, "replace rejected values with the last accepted ones")
 	f.prefix.add(c)
 	addTokenFlag(c, &f.token)
+	f.addAuthor(c)
 	f.changeFlags.add(c)
 	return c
 }

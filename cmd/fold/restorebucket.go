@@ -84,6 +84,7 @@ then 1, unless --keep-later accepts those writes or --overwrite undoes them.`, 1
 	c.Flags().BoolVar(&f.force, "force", false, "let --yes delete most of the rows")
 	f.prefix.add(c)
 	addTokenFlag(c, &f.token)
+	f.addAuthor(c)
 	f.changeFlags.add(c)
 	return c
 }

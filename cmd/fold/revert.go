@@ -90,6 +90,7 @@ every selected row is restored.`+selectionHelp, 1, &f.json, func(ctx context.Con
 	c.Flags().BoolVar(&f.purged, "purged", false, "restore only the rows that a purge of the bucket removed after --to")
 	f.prefix.add(c)
 	addTokenFlag(c, &f.token)
+	f.addAuthor(c)
 	f.values.addValueFlags(c)
 	f.changeFlags.add(c)
 	listAsAdvanced(c, "match")

@@ -27,6 +27,7 @@ type writeCommand struct {
 	token       string
 	wait, force bool
 	where       []string
+	demands     demandFlags
 	ifRevision  uint64
 	given       func(flag string) bool
 	result      rowResult
@@ -51,6 +52,9 @@ func (w *writeCommand) command(use, short, long string, run func(context.Context
 		case w.where != nil && !w.wait:
 			return cli.Usage("add --wait", "--where applies only to a wait")
 		}
+		if err := w.demands.check(w.running, w.wait); err != nil {
+			return err
+		}
 		return run(ctx, args)
 	})
 	flags := c.Flags()
@@ -59,7 +63,9 @@ func (w *writeCommand) command(use, short, long string, run func(context.Context
 	flags.BoolVar(&w.force, "force", false, "write even if a session owns the row, or it loses a TTL of never")
 	flags.BoolVar(&w.wait, "wait", false, "wait until every node serves the write")
 	flags.StringArrayVar(&w.where, "where", nil, "wait only for the nodes with this `label=value`; may be given more than once")
+	w.demands.add(c)
 	addTokenFlag(c, &w.token)
+	w.addAuthor(c)
 	flags.StringVar(&w.token, "token", "", "another name of --fencing-token; a `token` for the login belongs in $NATS_TOKEN")
 	w.tableFlags.add(c, 30*time.Second)
 	return c
@@ -136,7 +142,7 @@ func (w *writeCommand) write(ctx context.Context, key string, decide decideWrite
 			return w.change(ctx, b, key, decide)
 		}
 		// The fleet is opened first, so that the wait detects a bucket that is re-created after the write.
-		nodes := fleetFlags{serverFlags: w.serverFlags, bucket: b.Name(), where: w.where}
+		nodes := fleetFlags{serverFlags: w.serverFlags, bucket: b.Name(), where: w.where, demandFlags: w.demands}
 		return nodes.with(ctx, w.program, w.timeout, func(fl *fleet.Fleet, where []fleet.Selector) error {
 			if err := w.change(ctx, b, key, decide); err != nil {
 				return err
@@ -274,7 +280,7 @@ func (w *writeCommand) await(ctx context.Context, fl *fleet.Fleet, where []fleet
 		return nil
 	case errors.Is(err, fleet.ErrSuperseded):
 		code = exitSuperseded
-	case len(r.Rejected)+len(r.OutOfScope)+len(r.Duplicate) > 0:
+	case isRefused(r.Report):
 		code = cli.ExitFailed
 	case errors.Is(err, fleet.ErrNotServed):
 		code = cli.ExitUnreachable

@@ -22,6 +22,9 @@ type serverFlags struct {
 	tlsFirst, noContext                        bool
 	// emptyPutIsTombstone is a flag of the verbs that read keys.
 	emptyPutIsTombstone bool
+	// author is a flag of the verbs that have labelsWrites.
+	author       string
+	labelsWrites bool
 }
 
 func (f *serverFlags) add(c *cobra.Command) {
@@ -106,6 +109,9 @@ func (f *serverFlags) bind(ctx context.Context, env func(string) string, name st
 		return conn, nil, err
 	}
 	var cfg natskv.BucketConfig
+	if cfg.Author, err = f.label(env); err != nil {
+		return conn, nil, err
+	}
 	if f.emptyPutIsTombstone {
 		cfg.EmptyPut = natskv.EmptyPutIsTombstone
 	}

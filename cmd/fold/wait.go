@@ -40,10 +40,11 @@ func (p *program) waitVerb() *cobra.Command {
 	var c *cobra.Command
 	c = p.verb(use, "Wait until every node serves what the bucket holds",
 		`Wait until every node of the bucket's fleet serves what the bucket holds now. Run it after your writes.
-A node answers only for the keys of its own scope and tables.
+A node answers only for the keys of its own scope and tables. If it runs Render, that must have succeeded too.
 
-Exit with 1 if a node rejects the present value of a key or shares its name, if there is no node, or if the bucket was
-re-created or restored. Exit with 3 if a node is behind, is missing or has unconfirmed rows at the timeout.
+Exit with 1 if a node rejects the present value of a key, fails to render it or shares its name, if there is no node, or
+if the bucket was re-created or restored. Exit with 3 if a node is behind, is missing or has unconfirmed rows at the
+timeout, or if fewer than --min-nodes have applied the change by then.
 A dead node with ForgetAfter is missing until a running node removes it, or fold fleet forget does.
 
 Advanced: with a revision as its argument, wait for that write alone. With --since, also check each write after a mark.
@@ -51,6 +52,9 @@ Both exit with 1 if a node does not follow the key of such a write, and with 4 i
 		1, &f.json, func(ctx context.Context, args []string) (err error) {
 			if c.Flags().Changed("since") && f.since == "" { // usually an unset variable
 				return cli.Usage("check that the command with --mark has succeeded", "--since has an empty mark")
+			}
+			if err := f.nodes.check(c, true); err != nil {
+				return err
 			}
 			var rev uint64
 			if len(args) > 0 {
@@ -73,6 +77,7 @@ Both exit with 1 if a node does not follow the key of such a write, and with 4 i
 	c.Flags().StringVar(&f.since, "since", "", "also check each write after this `mark`")
 	c.Flags().BoolVar(&f.current, "current", false, "with --since, check only the last write of each key")
 	f.nodes.add(c, true)
+	f.nodes.demandFlags.add(c)
 	f.commonFlags.add(c, 30*time.Second)
 	listAsAdvanced(c, "mark", "since", "current")
 	return c
@@ -103,7 +108,7 @@ func (p *program) wait(ctx context.Context, f *waitFlags, fl *fleet.Fleet, rev u
 		code = exitSuperseded
 	case err != nil && !errors.Is(err, fleet.ErrNotServed):
 		return err
-	case len(r.Rejected)+len(r.OutOfScope)+len(r.Duplicate) == 0:
+	case !isRefused(r):
 		code = cli.ExitUnreachable
 	}
 	if err != nil {
@@ -114,6 +119,11 @@ func (p *program) wait(ctx context.Context, f *waitFlags, fl *fleet.Fleet, rev u
 		return p.reported(err, code)
 	}
 	return nil
+}
+
+// isRefused reports whether a wait has failed for a reason that more time would not remove.
+func isRefused(r *fleet.Report) bool {
+	return len(r.Rejected)+len(r.RenderFailed)+len(r.OutOfScope)+len(r.Duplicate) > 0
 }
 
 func (r waited) print(w io.Writer) {
@@ -135,6 +145,7 @@ func (r waited) print(w io.Writer) {
 	}
 	printGroups(w, r.Rejected, func(n fleet.Node) string { return fmt.Sprintf("rejected %s (%s)", cli.Quote(n.Key), n.Code) })
 	printRejectedKeys(w, r.Rejected)
+	printGroups(w, r.RenderFailed, func(fleet.Node) string { return "Render fails" })
 	printGroups(w, r.OutOfScope, func(n fleet.Node) string { return "not following " + cli.Quote(n.Key) })
 	printGroups(w, r.Duplicate, func(fleet.Node) string { return "duplicate name" })
 	printGroups(w, r.Behind, func(n fleet.Node) string {
@@ -178,7 +189,7 @@ func printRejectedKeys(w io.Writer, nodes []fleet.Node) {
 	}
 }
 
-// printGroups prints one line for the nodes with each reason, and below it the error of the first that reports a rejection.
+// printGroups prints one line for the nodes with each reason, and below it the error of the first that reports one.
 func printGroups(w io.Writer, nodes []fleet.Node, reason func(fleet.Node) string) {
 	groups, details := map[string][]string{}, map[string]string{}
 	for _, n := range nodes {

@@ -270,9 +270,9 @@ groups:
         expr: count by (namespace, job, bucket, fold, problem, part) (fold:problem{problem="FoldSideFailing"} and fold:problem offset 2m)
         labels: {severity: warning}
         annotations:
-          summary: Fold {{ $labels.fold }} has a problem with a side bucket ({{ $labels.part }}), on {{ $value }} of its nodes
+          summary: Fold {{ $labels.fold }} has a background task that fails ({{ $labels.part }}), on {{ $value }} of its nodes
           nodes: *nodes
-          description: Sessions, elections or repairs may fail. fold status shows the error and a hint.
+          description: Sessions, elections, repairs or Render may fail. fold status shows the error and a hint.
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldsidefailing
 
       - alert: FoldRegistrationFailing

@@ -350,9 +350,9 @@ tests:
         exp_alerts:
           - exp_labels: {problem: FoldSideFailing, part: heartbeats, fold: edge, severity: warning}
             exp_annotations:
-              summary: Fold edge has a problem with a side bucket (heartbeats), on 1 of its nodes
+              summary: Fold edge has a background task that fails (heartbeats), on 1 of its nodes
               nodes: a
-              description: Sessions, elections or repairs may fail. fold status shows the error and a hint.
+              description: Sessions, elections, repairs or Render may fail. fold status shows the error and a hint.
               runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldsidefailing
 
   # At 2m, b of "edge" leaves cleanly, b of "fleet" vanishes, the target of "alone" goes down, and c loses its name.

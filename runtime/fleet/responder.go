@@ -187,6 +187,9 @@ func (r *responder) answerServes(ctx context.Context, q request) {
 		a.Serving, a.Node.Reason = protocol.ServingBehind, bar.Short
 		q.again = true // catching up would not change the answer
 	}
+	if q.Render && a.Serving == protocol.ServingYes {
+		a.addRendered(r.rendered(q.question, last))
+	}
 	q.reply(a)
 	if a.Serving != protocol.ServingBehind || q.again || r.held.Load() >= maxHeld {
 		return
@@ -197,13 +200,53 @@ func (r *responder) answerServes(ctx context.Context, q request) {
 		defer r.held.Add(-1)
 		until, cancel := context.WithTimeout(ctx, holdFor)
 		defer cancel()
-		if err := r.fold.WaitApplied(until, kv.Revision(last)); err == nil || errors.Is(err, runtime.ErrStopped) {
+		err := r.fold.WaitApplied(until, kv.Revision(last))
+		if err == nil && q.Render {
+			err = r.awaitRendered(until, q.question, last)
+		}
+		if err == nil || errors.Is(err, runtime.ErrStopped) {
 			select {
 			case r.quick <- q:
 			default:
 			}
 		}
 	})
+}
+
+// rendered returns the state of the functions of Render that a question is about. last is its highest revision.
+func (r *responder) rendered(q question, last uint64) runtime.Rendered {
+	var keys []string
+	for _, w := range q.Writes {
+		keys = append(keys, w.Key)
+	}
+	return r.fold.Rendered(last, keys...)
+}
+
+// addRendered lowers the answer of a node whose tables have the change.
+func (a *answer) addRendered(rendered runtime.Rendered) {
+	switch a.Serving = rendered.Serving; {
+	case a.Serving == protocol.ServingFailed:
+		a.Node.setDetail(strings.TrimSpace(rendered.Err.Error()))
+	case rendered.Awaited:
+		a.Node.Reason = reasonNoRender
+	case a.Serving == protocol.ServingBehind:
+		a.Node.Reason = reasonRendering
+	}
+}
+
+// awaitRendered waits until the functions of Render have succeeded, or one has failed.
+func (r *responder) awaitRendered(ctx context.Context, q question, last uint64) error {
+	for {
+		rendered := r.rendered(q, last)
+		if rendered.Serving != protocol.ServingBehind {
+			return nil
+		}
+		select {
+		case <-rendered.Progressed:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
 }
 
 // servesHead answers whether the node serves its part of everything up to a head.

@@ -14,6 +14,8 @@ import (
 const (
 	reasonUnconfirmed = "unconfirmed rows"
 	reasonOtherLog    = "follows an earlier state of the bucket"
+	reasonRendering   = "its tables have the change, but Render has not finished"
+	reasonNoRender    = "has restarted, and not called Render yet"
 	reasonOlder       = "runs an older release, which can't confirm keys that are being written"
 )
 
@@ -21,9 +23,9 @@ const (
 // answers so far with an error.
 func (w *waiter) survey(ctx context.Context, in inbox) (*round, error) {
 	if w.head == nil {
-		return w.round(ctx, in, question{Kind: askServes, Writes: w.writes}, w.where)
+		return w.round(ctx, in, question{Kind: askServes, Writes: w.writes, Render: !w.tablesOnly}, w.where)
 	}
-	r, err := w.round(ctx, in, question{Kind: askServes, Head: w.head}, w.where)
+	r, err := w.round(ctx, in, question{Kind: askServes, Head: w.head, Render: !w.tablesOnly}, w.where)
 	if r == nil {
 		return nil, err
 	}

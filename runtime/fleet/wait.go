@@ -33,6 +33,8 @@ type Report struct {
 	Applied []Node `json:"applied"`
 	// Rejected have rejected Node.Key, and do not serve that value.
 	Rejected []Node `json:"rejected,omitempty"`
+	// RenderFailed have the change in their tables, but a function of Render fails on it. Node.Detail has the error.
+	RenderFailed []Node `json:"render_failed,omitempty"`
 	// OutOfScope do not follow Node.Key: it is outside their scope, or matches none of their tables.
 	OutOfScope []Node `json:"out_of_scope,omitempty"`
 	// Duplicate share a name.
@@ -54,9 +56,10 @@ type Write struct {
 // String summarizes the report, as in "97 applied, 2 rejected, 1 missing".
 func (r *Report) String() string {
 	parts := []string{fmt.Sprint(len(r.Applied), " applied")}
-	for i, nodes := range [][]Node{r.Rejected, r.OutOfScope, r.Duplicate, r.Behind, r.Missing} {
+	names := [...]string{"rejected", "failed to render", "out of scope", "with a duplicate name", "behind", "missing"}
+	for i, nodes := range [][]Node{r.Rejected, r.RenderFailed, r.OutOfScope, r.Duplicate, r.Behind, r.Missing} {
 		if len(nodes) > 0 {
-			parts = append(parts, fmt.Sprint(len(nodes), " ", [...]string{"rejected", "out of scope", "with a duplicate name", "behind", "missing"}[i]))
+			parts = append(parts, fmt.Sprint(len(nodes), " ", names[i]))
 		}
 	}
 	return strings.Join(parts, ", ")
@@ -75,6 +78,8 @@ func (r *Report) sort(nodes []Node) {
 			list = &r.Applied
 		case n.serving == protocol.ServingRejected:
 			list = &r.Rejected
+		case n.serving == protocol.ServingFailed:
+			list = &r.RenderFailed
 		case n.serving == protocol.ServingNever:
 			list = &r.OutOfScope
 		}
@@ -86,8 +91,11 @@ func (r *Report) sort(nodes []Node) {
 // call, or a later value of its key. A node serves only the keys of its own scope and tables, so a key that no node follows
 // passes too; [Fleet.WaitRows] checks that. The report is never nil.
 //
-// The error matches [ErrNotServed] if a node rejects the present value of any key or shares its name, and if one is behind,
-// is missing or has unconfirmed rows when ctx ends. It matches [ErrNoNodes] for an empty fleet, and kv.ErrLogReplaced or
+// A node that runs Render serves a change once each of its functions has succeeded on it; see [TablesOnly].
+//
+// The error matches [ErrNotServed] if a node rejects the present value of any key, fails to render it or shares its
+// name, and if one is behind, is missing or has unconfirmed rows when ctx ends.
+// It matches [ErrNoNodes] for an empty fleet, and kv.ErrLogReplaced or
 // kv.ErrLogRewound if the bucket is re-created or restored during the call.
 //
 // It writes nothing. On a replicated bucket it takes up to 1.5 s to confirm that the leader has not been replaced.
@@ -249,6 +257,10 @@ type waiter struct {
 	where  []Selector
 	report *Report
 
+	// These are from where.
+	minNodes   int
+	tablesOnly bool
+
 	began     time.Time
 	rosterEnd kv.LogInfo // zero until confirmRoster has read it
 
@@ -277,11 +289,22 @@ type waiter struct {
 }
 
 func (f *Fleet) newWaiter(where []Selector) *waiter {
-	return &waiter{
+	w := &waiter{
 		Fleet: f, where: where, report: &Report{}, began: time.Now(), hasTables: map[string]bool{},
 		onWrites: map[string]protocol.Serving{}, older: olderNodes{complete: map[string]bool{}},
 		compared: map[int64]bool{}, doubted: map[string]bool{},
 	}
+	for _, s := range where {
+		w.minNodes, w.tablesOnly = max(w.minNodes, s.minNodes), w.tablesOnly || s.tablesOnly
+	}
+	return w
+}
+
+// tooFew reports whether fewer nodes than MinNodes demands have applied the change. The two processes of an overlapping
+// restart count as one.
+func (w *waiter) tooFew() bool {
+	names := slices.CompactFunc(slices.Clone(w.report.Applied), func(a, b Node) bool { return a.Name == b.Name })
+	return len(names) < w.minNodes
 }
 
 // run asks the nodes until the result is known.
@@ -348,6 +371,8 @@ func (w *waiter) ask(ctx context.Context, in inbox, first bool) (end bool, err e
 		return false, err
 	}
 	switch answer := protocol.FleetServes(seen); {
+	case answer == protocol.FleetYes && w.tooFew():
+		return false, nil
 	case answer == protocol.FleetYes:
 		err = w.confirmRoster(ctx, r)
 		return err == nil, err
@@ -361,6 +386,8 @@ func (w *waiter) ask(ctx context.Context, in inbox, first bool) (end bool, err e
 		return true, advised{fmt.Errorf("%w: the bucket no longer has revision %d as the last of its key", ErrSuperseded, w.report.Superseded[0]), hint}
 	case len(w.writes) < asked:
 		return false, errAskAgain
+	case answer == protocol.FleetNo && len(seen.Nodes) == len(w.report.Applied) && w.minNodes > 0:
+		return false, nil
 	case answer == protocol.FleetNo && len(seen.Nodes) == len(w.report.Applied):
 		return true, advised{ErrNoNodes, "`fold top --bucket " + w.bucket + " --json` lists the nodes with their labels"}
 	case answer == protocol.FleetNo:
@@ -406,6 +433,13 @@ func (w *waiter) notServed() error {
 		hint = "if another release accepts the value, upgrade or correct those nodes; " +
 			"otherwise write a valid key and value, and delete only keys that no release serves; " +
 			"the status of such a node has the command that prints the values"
+	case len(r.RenderFailed) > 0:
+		n := r.RenderFailed[0]
+		return advised{fmt.Errorf("%w: %v; Render fails on node %q: %q", ErrNotServed, r, n.Name, n.Detail),
+			"those nodes keep what they rendered last, and load no later change either; correct or revert the rows"}
+	case w.tooFew() && len(r.OutOfScope)+len(r.Duplicate)+len(r.Behind)+len(r.Missing) == 0:
+		return advised{fmt.Errorf("%w: %v, and %d nodes are required", ErrNotServed, r, w.minNodes),
+			"a node that was stopped has left the roster; `fold top --bucket " + w.bucket + "` shows the others"}
 	case len(r.OutOfScope) > 0:
 		hint = "if the key's table is new, upgrade those nodes; otherwise check the key, or select by a label the nodes that follow it"
 	case len(r.Duplicate) > 0:
@@ -422,6 +456,10 @@ func (w *waiter) notServed() error {
 	case slices.ContainsFunc(r.Behind, func(n Node) bool { return n.Reason == reasonUnconfirmed }):
 		hint = "a node has missed updates, and may serve rows that were deleted; its status has the command that lists them; " +
 			"write or delete those keys, or publish an artifact from another node"
+	case slices.ContainsFunc(r.Behind, func(n Node) bool { return n.Reason == reasonNoRender }):
+		hint = "wait again; a node whose release has dropped Render holds up waits for a minute after its start"
+	case slices.ContainsFunc(r.Behind, func(n Node) bool { return n.Reason == reasonRendering }):
+		hint = "a function of Render is slow or hangs; wait for longer, or look at the log of those nodes"
 	case slices.ContainsFunc(r.Behind, func(n Node) bool { return n.Reason == reasonOlder }):
 		hint = "upgrade those nodes, or wait again when fewer keys are being written"
 	}

@@ -61,6 +61,8 @@ type question struct {
 	Keys   []string `json:"keys,omitempty"`
 	// Head asks about everything up to it. An older release ignores it, and answers without OnHead.
 	Head *settle.Head `json:"head,omitempty"`
+	// Render makes the answer about Head or Writes cover the functions of Render. An older release ignores it.
+	Render bool `json:"render,omitempty"`
 	// Page is the number of a page of receipts.
 	Page uint64 `json:"page,omitempty"`
 	// Cut leaves out the rows with a higher revision.

@@ -75,7 +75,10 @@ type Update struct {
 	Value []byte
 	// ContentType is the message's Content-Type header, usually "".
 	ContentType string
-	Version     Version
+	// Author is the label that the writer has given, usually "". It is printable text, and no proof of identity.
+	// The store does not keep it.
+	Author  string
+	Version Version
 	// UnixNano is the server time of the message, or 0 if unknown.
 	UnixNano int64
 	// TTL is the message's own time to live: 0 for none, and negative if it never expires.

@@ -128,7 +128,7 @@ func (b *Bucket) send(ctx, lookup context.Context, s *batchWrite) (kv.Version, e
 	var size int64
 	if s.lead() == 0 {
 		op := &s.batch.Ops[0]
-		size = messageSize(opHeader(op), op.Value)
+		size = messageSize(b.opHeader(op), op.Value)
 	}
 	c := b.newCall(ctx, s.name, "", size)
 	c.match, c.rest, s.call = s.batch.Match, uint64(s.lead()+len(s.batch.Ops)-1), c

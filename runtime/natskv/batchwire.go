@@ -133,7 +133,7 @@ func (o *batchAttempt) message(s *batchWrite, number, carrier int) (string, nats
 	} else {
 		op := &o.ops[i]
 		key, value = op.Key, op.Value
-		h = opHeader(op)
+		h = o.b.opHeader(op)
 		var check fenceCheck
 		if i == carrier {
 			check = s.check
@@ -165,7 +165,7 @@ func (o *batchAttempt) message(s *batchWrite, number, carrier int) (string, nats
 }
 
 // opHeader returns the headers of an operation, without its preconditions.
-func opHeader(op *kv.BatchOp) nats.Header {
+func (b *Bucket) opHeader(op *kv.BatchOp) nats.Header {
 	h := putHeader(op.Put)
 	if op.Kind == kv.BatchDelete {
 		_, h = deleteHeader(op.Purge)
@@ -173,7 +173,19 @@ func opHeader(op *kv.BatchOp) nats.Header {
 	if h == nil {
 		h = nats.Header{}
 	}
+	if author := b.cfg.Author; author != "" && b.hasRoomFor(messageSize(h, op.Value)+int64(len(author))) {
+		h[headerAuthor] = []string{author}
+	}
 	return h
+}
+
+// hasRoomFor reports whether a message of this size stays within the limits, also with the headers of its conditions
+// and of a batch.
+func (b *Bucket) hasRoomFor(size int64) bool {
+	const batchRoom = 192
+	size += idRoom + batchRoom + int64(len(b.prefix))
+	limit := int64(b.settings.Load().Config.MaxMsgSize)
+	return (limit <= 0 || size <= limit) && size <= b.api.nc.MaxPayload()
 }
 
 // headerSize returns the encoded size of h.

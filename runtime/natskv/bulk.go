@@ -162,7 +162,7 @@ func (p *pipeline) publish(ctx context.Context, i int, subject string) error {
 	if err := errors.Join(context.Cause(ctx), p.b.checkInTime(ctx)); err != nil {
 		return &kv.NotWrittenError{Op: "write", Key: op.Key, Attempts: 1, Err: err}
 	}
-	h := opHeader(op)
+	h := p.b.opHeader(op)
 	fenceCheck{}.set(p.b, h, op.At.Seq())
 	// Without a deadline, the call is not deduplicated.
 	c := p.b.newCall(context.Background(), "write", op.Key, messageSize(h, op.Value))
@@ -229,5 +229,5 @@ func (p *pipeline) refused(op *kv.BatchOp, err error) error {
 	if isMismatch(err) || leaderless(err) || isOverloaded(err) {
 		return &kv.NotWrittenError{Op: "write", Key: op.Key, Attempts: 1, Err: err}
 	}
-	return p.b.writeRefused("write", op.Key, p.b.withLimit(err, messageSize(opHeader(op), op.Value)))
+	return p.b.writeRefused("write", op.Key, p.b.withLimit(err, messageSize(p.b.opHeader(op), op.Value)))
 }

@@ -118,7 +118,7 @@ func roomInAccount(account *jetstream.AccountInfo, c *jetstream.StreamConfig) in
 func (b *Bucket) headersOf(ops []kv.BatchOp, atomic bool, fence uint64) func(i int) nats.Header {
 	if !atomic {
 		return func(i int) nats.Header {
-			h := opHeader(&ops[i])
+			h := b.opHeader(&ops[i])
 			if fence == 0 {
 				fenceCheck{}.set(b, h, ops[i].At.Seq())
 			}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/nats/pullbudget"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -81,6 +82,10 @@ type BucketConfig struct {
 	// statement is void from then on; a write with one is refused.
 	NoTTLs bool
 
+	// Author labels this process's writes, in the header Fold-Author. It is printable text of up to 128 bytes. A value
+	// that is within 1 KiB of a size limit may be written without it.
+	Author string
+
 	// MaxBatch is the server's limit on operations per batch, which clients can't read. The default is kv.MaxBatch, as
 	// on the server.
 	MaxBatch int
@@ -152,6 +157,9 @@ func (c BucketConfig) withDefaults() BucketConfig {
 
 // Validate returns an error if a setting is invalid. It does not contact the server.
 func (c BucketConfig) Validate() error {
+	if err := bucket.CheckAuthor(c.Author); err != nil {
+		return fmt.Errorf("option Author: %w", err)
+	}
 	switch {
 	case c.History < 0 || c.History > jetstream.KeyValueMaxHistory:
 		return fmt.Errorf("option History is %d; want 1 to %d", c.History, jetstream.KeyValueMaxHistory)

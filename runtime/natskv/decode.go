@@ -8,6 +8,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -17,6 +18,7 @@ const (
 	headerOperation    = "KV-Operation"
 	headerMarkerReason = "Nats-Marker-Reason"
 	headerContentType  = "Content-Type"
+	headerAuthor       = "Fold-Author"
 	headerMsgSize      = "Nats-Msg-Size"
 	headerTTL          = "Nats-TTL"
 	headerRollup       = "Nats-Rollup"
@@ -56,7 +58,7 @@ func (b *Bucket) applyHeaders(u *kv.Update, h nats.Header, size int) {
 	case "Remove":
 		marker, u.Reason = protocol.MarkerRemove, kv.ReasonRemove
 	}
-	u.ContentType = first(h, headerContentType)
+	u.ContentType, u.Author = first(h, headerContentType), bucket.CleanAuthor(first(h, headerAuthor))
 	b.applyBatchHeaders(u, h)
 	u.Op = kindToOp(protocol.EventKindOf(op, marker, size == 0, emptyPut == EmptyPutIsTombstone))
 	if ttl := ttlOf(h); ttl != 0 && !b.ignoresTTL.Load() {

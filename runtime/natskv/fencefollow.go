@@ -72,7 +72,7 @@ func (b *Bucket) writeAtTail(ctx context.Context, name string, op kv.BatchOp, fe
 				return kv.Version{}, false, fmt.Errorf("%s: %w", name, err)
 			}
 		}
-		h := opHeader(&op)
+		h := b.opHeader(&op)
 		h[headerExpectedSeq] = []string{strconv.FormatUint(expect, 10)}
 		seq, err := b.publishAtTail(ctx, name, b.message(op.Key, op.Value, h), fence)
 		missed = apiCode(err) == codeWrongLastSeq || apiCode(err) == codeWrongLastSeqConstant

@@ -107,7 +107,7 @@ func (b *Bucket) write(ctx context.Context, name string, op kv.BatchOp) (kv.Vers
 	if err := b.prepareForRaces(ctx, &op); err != nil {
 		return kv.Version{}, fmt.Errorf("%s: nothing stored: %w", name, err)
 	}
-	return b.writeAt(ctx, name, op.Key, op.Value, opHeader(&op), preconditionOf(&op), fence)
+	return b.writeAt(ctx, name, op.Key, op.Value, b.opHeader(&op), preconditionOf(&op), fence)
 }
 
 // prepareForRaces learns who leads the stream before a conditional write to nats-server 2.11. That release refuses a

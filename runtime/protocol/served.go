@@ -48,6 +48,8 @@ const (
 	ServingRejected
 	// ServingNever means that the node does not follow the key.
 	ServingNever
+	// ServingFailed means that the node's tables have the write, and that a function of Render fails on them.
+	ServingFailed
 )
 
 // Serves decides whether a node serves a write. Its cursor does not show that: it also passes writes that the node rejects,
@@ -113,7 +115,7 @@ func FleetServes(s FleetSeen) FleetAnswer {
 		if n.Serving == ServingUnknown { // it may be the earlier process of a node that has restarted
 			continue
 		}
-		if n.Serving == ServingRejected || n.Serving == ServingNever || answered[n.Name] {
+		if n.Serving == ServingRejected || n.Serving == ServingNever || n.Serving == ServingFailed || answered[n.Name] {
 			return FleetNo
 		}
 		answered[n.Name] = true

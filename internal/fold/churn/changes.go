@@ -13,6 +13,7 @@ type Change struct {
 	Overwritten, Removed uint64
 	Purged               uint64 // of those removed
 	Rows                 uint64 // the table's rows and the removed ones
+	Author               string // the commonest label, or "" if that is none
 }
 
 func (c *Change) changed() uint64 { return c.Overwritten + c.Removed }
@@ -90,9 +91,12 @@ func (w *Watch) changedAfter(from int64) (rows []row) {
 
 // unusual returns the largest set of these rows whose share of the table, times its least age, reaches the bar.
 func (w *Watch) unusual(rows []row, bar time.Duration) (largest Change) {
-	c := Change{Rows: uint64(w.size)}
+	c, authors := Change{Rows: uint64(w.size)}, map[string]int{}
 	for _, r := range oldestFirst(rows, func(r row) bool { return r.age >= bar }) {
 		w.add(&c, r)
+		if authors[r.author]++; authors[r.author] > authors[c.Author] {
+			c.Author = r.author
+		}
 		if float64(c.changed())*float64(r.age) >= float64(c.Rows)*float64(bar) {
 			largest = c
 		}

@@ -94,6 +94,7 @@ type row struct {
 	at                int64
 	age               time.Duration
 	removed, unmarked bool
+	author            string
 
 	changes   uint32
 	changedAt int64  // the time of the latest change
@@ -107,8 +108,8 @@ func New(cfg Config) *Watch {
 
 // Update describes a put or a delete of an existing row.
 type Update struct {
-	Key      string
-	Revision uint64
+	Key, Author string
+	Revision    uint64
 	// At and Written say when the server stored the update and the old value. An At of 0 means the current time.
 	At, Written int64
 	// SeenUntil is the time after which the fold may have missed writes of the key, or 0 if it has missed none.
@@ -178,6 +179,7 @@ func (r *row) change(u Update) {
 	age := r.ageAt(u)
 	if r.changes == 0 || age >= r.age || time.Duration(u.At-r.at) > time.Hour {
 		r.at, r.age, r.removed, r.unmarked = u.At, age, u.Removed, u.Unmarked
+		r.author = u.Author
 	}
 	r.since, r.presumed, r.gone, r.changedAt = u.At, false, u.Removed, u.At
 	r.changes++

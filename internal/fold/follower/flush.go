@@ -166,6 +166,7 @@ func (f *Follower) settledAt(cursor kv.Cursor) uint64 {
 func (f *Follower) flushCommitted(c machine.Committed) {
 	w := &f.flush
 	f.draft.flushed, f.draft.Settled = max(f.draft.flushed, w.lastID), f.settledAt(c.Flush.Cursor)
+	f.draft.updates, f.consistency.committing = f.draft.updates+uint64(c.Flush.Updates), false
 	if f.draft.Settled < w.replacedAt && f.watch != nil && f.watch.whole != nil {
 		f.watch.whole.Require(w.replacedAt) // the watch knows nothing of omitted values
 	}

@@ -277,6 +277,8 @@ func (f *Follower) adoptIdentity() {
 	if f.repairs.identity != nil {
 		f.log.setIdentity(*f.repairs.identity)
 		f.draft.Head, f.draft.Settled, f.flush.replacedAt = 0, 0, 0 // they may be another log's
+		f.draft.epoch++
+		f.consistency.reset()
 		f.repairs.identity, f.lostAt, f.watermark = nil, time.Time{}, kv.Watermark{}
 	}
 }

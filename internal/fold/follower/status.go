@@ -73,6 +73,11 @@ type Status struct {
 	denied *error
 	// logChanged means that Cursor is a revision of a log that was replaced or rewound. It lasts until a watch opens.
 	logChanged bool
+
+	// updates counts the committed updates, and epoch the repairs.
+	updates, epoch uint64
+	// See consistency.
+	consistent, repaired bool
 }
 
 // noteLogChange sets logChanged if err reports a replaced or rewound log.
@@ -139,6 +144,7 @@ func (f *Follower) updateStatus() {
 	s.PendingAudit, s.Unproven = f.m.PendingAudit()
 	s.mirrorDoubted = f.m.Doubts().Mirrored
 	s.RoutineUntil = f.routineUntil(s)
+	f.updateConsistency(s)
 	s.Unconfirmed = uint64(f.notes.unconfirmed.Load())
 	s.Pending, s.Markers = f.pending.Load(), f.log.markers.Load()
 	s.BehindSince = f.lag.since(s.Cursor.Revision(), max(s.Head, s.Cursor.Revision()+s.Pending), time.Now)
@@ -168,7 +174,8 @@ func (p *published) set(s Status) {
 	}
 	if p.advanced != nil && (s.Cursor != old.Cursor || s.Settled != old.Settled || s.Hydrated != old.Hydrated || s.flushed != old.flushed ||
 		s.denied != old.denied || s.logChanged != old.logChanged || s.watch != old.watch || s.Failures != old.Failures ||
-		s.Resumable != old.Resumable || s.refusedPermit != old.refusedPermit || s.startAudit != old.startAudit) {
+		s.Resumable != old.Resumable || s.refusedPermit != old.refusedPermit || s.startAudit != old.startAudit ||
+		s.consistent != old.consistent) {
 		close(p.advanced)
 		p.advanced = nil
 	}

@@ -8,6 +8,7 @@ import (
 	"encoding/binary"
 	"hash/crc32"
 	"iter"
+	"strings"
 	"time"
 
 	"github.com/typedfold/fold/runtime/kv"
@@ -31,6 +32,8 @@ type Entry struct {
 	Drops bool
 	// OldErased is true for a Repaired entry whose Old is left out, since the key may have had a purge marker.
 	OldErased bool
+	// Author is the label of the write, or "".
+	Author string
 }
 
 // erases reports whether the key's earlier entries must go.
@@ -127,6 +130,26 @@ func flag(set bool, f uint64) uint64 {
 	return 0
 }
 
+// An author is stored as an entry without a revision, whose key is authorPrefix and the label. It applies to the
+// following entries of its record. Earlier versions take it for a change before any point in time, so they pass over
+// it, and keep it when they rewrite a file. No key begins with a space.
+const authorPrefix = " "
+
+// body is the body of a commit's record while it is built.
+type body struct {
+	bytes  []byte
+	author string // of the last entry
+}
+
+func (b *body) reset() { b.bytes, b.author = b.bytes[:0], "" }
+
+func (b *body) add(e *Entry) {
+	if e.Author != b.author {
+		b.bytes, b.author = appendEntry(b.bytes, &Entry{Key: authorPrefix + e.Author}), e.Author
+	}
+	b.bytes = appendEntry(b.bytes, e)
+}
+
 func appendEntry(b []byte, e *Entry) []byte {
 	flags := flag(e.Repaired, flagRepaired) | flag(e.Rejected, flagRejected) | flag(e.Old.Exists, flagOld) |
 		flag(e.OldRejected, flagOldRejected) | flag(e.Drops, flagDrops) | flag(e.Repaired && !e.OldErased, flagRepairedWithOld)
@@ -142,8 +165,9 @@ func appendEntry(b []byte, e *Entry) []byte {
 // entries yields the entries of a commit. Their values alias it.
 func (r *record) entries() iter.Seq[Entry] {
 	return func(yield func(Entry) bool) {
+		author := ""
 		for d := decoder(r.body); len(d) > 0; {
-			e, flags := Entry{Op: kv.Op(d.number())}, d.number()
+			e, flags := Entry{Op: kv.Op(d.number()), Author: author}, d.number()
 			e.Repaired, e.Rejected = flags&flagRepaired != 0, flags&flagRejected != 0
 			e.OldRejected, e.Drops = flags&flagOldRejected != 0, flags&flagDrops != 0
 			e.OldErased = e.Repaired && flags&(flagRepairedWithOld|flagOld) == 0 // an earlier version clears the former when it rewrites a file
@@ -153,7 +177,9 @@ func (r *record) entries() iter.Seq[Entry] {
 			if flags&flagOld != 0 {
 				e.Old = Value{Exists: true, Written: d.moment(), TTL: time.Duration(d.number()), ContentType: string(d.text()), Bytes: d.text()}
 			}
-			if !yield(e) {
+			if label, ok := strings.CutPrefix(e.Key, authorPrefix); ok && e.At.Revision == 0 {
+				author = label
+			} else if !yield(e) {
 				return
 			}
 		}

@@ -103,18 +103,18 @@ func without(data []byte, all []record, erased func(*Entry) bool) []byte {
 	if len(all) == 0 {
 		return nil
 	}
-	var body []byte
+	var kept body
 	rest, changed := slices.Clone(data[:all[0].end]), false
 	for _, r := range all[1:] {
-		body = body[:0]
+		kept.reset()
 		for e := range r.entries() {
 			if erased(&e) {
 				changed = true
 			} else {
-				body = appendEntry(body, &e)
+				kept.add(&e)
 			}
 		}
-		rest = appendRecord(rest, &r.state, body)
+		rest = appendRecord(rest, &r.state, kept.bytes)
 	}
 	if !changed {
 		return nil

@@ -74,7 +74,8 @@ type Writer struct {
 	restart      bool
 	nextUnmarked protocol.Moment
 	erasing      bool // an entry erases earlier ones
-	body, record []byte
+	body         body
+	record       []byte
 	undoTo       int64 // the last segment's size before it, or 0 if nothing was written
 
 	mu       sync.Mutex // held from Write to End
@@ -292,7 +293,8 @@ const (
 func (w *Writer) Begin(cursor kv.Cursor, log int64, from Source) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.next, w.nextUnmarked, w.body = w.now, w.unmarked, w.body[:0]
+	w.next, w.nextUnmarked = w.now, w.unmarked
+	w.body.reset()
 	w.next.JournalPosition = protocol.JournalPosition{Commit: w.now.Commit + 1, Cursor: cursor.Revision(), Log: log}
 	w.before, w.restart, w.next.repairs = w.now.Cursor, len(w.segments) == 0, false
 	switch {
@@ -342,7 +344,7 @@ func (w *Writer) Add(e *Entry) {
 	if e.erases() {
 		e.Old, w.erasing = Value{}, true
 	}
-	w.body = appendEntry(w.body, e)
+	w.body.add(e)
 }
 
 // Write writes the entries, and appends the op that the commit must include. End must follow.
@@ -350,7 +352,7 @@ func (w *Writer) Write(ops []store.Op) []store.Op {
 	w.mu.Lock()
 	w.undoTo = 0
 	if w.restart = w.restart || len(w.segments) == 0; !w.restart {
-		w.record = appendRecord(w.record[:0], &w.next, w.body)
+		w.record = appendRecord(w.record[:0], &w.next, w.body.bytes)
 		w.check(w.append(w.record))
 	}
 	return append(ops, store.Op{Key: store.MetaKey(metaCommit), Value: binary.AppendUvarint(nil, w.next.Commit)})
@@ -408,7 +410,7 @@ func (w *Writer) End(commitErr error) {
 	}
 	w.erasing = false
 	if cap(w.record) > maxIdleBuffer {
-		w.body, w.record = nil, nil
+		w.body, w.record = body{}, nil
 	}
 }
 

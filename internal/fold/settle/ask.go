@@ -57,6 +57,16 @@ type mirrorState struct {
 	settled uint64
 	// current means that the mirror has had no lag since the hold began, and has the end of the held batch.
 	current bool
+
+	// lag and cutOff are from the last reading. Any goroutine may load them.
+	lag    atomic.Uint64
+	cutOff atomic.Bool
+}
+
+// Origin returns how many revisions a mirror lacked when it was last read, and whether it was cut off from its origin.
+// Any goroutine may call it.
+func (w *Watch) Origin() (lag uint64, cutOff bool) {
+	return w.mirror.lag.Load(), w.mirror.cutOff.Load()
 }
 
 // isCopy reports whether a mirror has all that its origin has. One that is cut off reports its last known lag.
@@ -64,6 +74,8 @@ func isCopy(mirror kv.LogInfo) bool { return mirror.Lag == 0 && mirror.Connected
 
 // note records a reading of the mirror. It keeps a head that the watch has yet to reach, so that heads can't outrun the watch.
 func (m *mirrorState) note(info kv.LogInfo) {
+	m.lag.Store(info.Lag)
+	m.cutOff.Store(info.Mirror && !info.Connected)
 	if isCopy(info) && m.Own >= m.Copied {
 		m.Copied = max(m.Copied, info.Last)
 	}

@@ -52,6 +52,10 @@ type Watch struct {
 	wake     chan struct{} // buffered signal that wanted has risen
 	received atomic.Uint64
 
+	// holdsGaps is the flag of HoldGaps, or nil. exact is true once it has been seen.
+	holdsGaps *atomic.Bool
+	exact     bool
+
 	state   protocol.Whole
 	settled uint64 // of the updates that were passed on
 	drained uint64 // the latest Delivery.Drained
@@ -105,6 +109,10 @@ func (w *Watch) Goal() uint64 { return w.goal }
 // Fit lowers the limits of a hold, which becomes one commit, to a memory budget. Call it before Next.
 func (w *Watch) Fit(memory budget.Bytes) { w.memory = memory }
 
+// HoldGaps makes each delivery end at a settled revision once the flag is set, within the limits of a hold. Call it
+// before Next.
+func (w *Watch) HoldGaps(flag *atomic.Bool) { w.holdsGaps = flag }
+
 // PassBacklog makes the watch pass on its first backlog in parts. Call it before Next.
 func (w *Watch) PassBacklog() { w.gaveUp = w.state.Gap }
 
@@ -121,6 +129,12 @@ func (w *Watch) Received() uint64 { return w.received.Load() }
 
 // Next implements kv.Watch. It also returns, without updates, when only Settled has risen. All calls must have the same context.
 func (w *Watch) Next(ctx context.Context, into kv.Delivery, limit, limitBytes int) (kv.Delivery, error) {
+	if !w.exact && w.holdsGaps != nil && w.holdsGaps.Load() {
+		if w.shows() {
+			w.beginHold()
+		}
+		w.exact = true
+	}
 	for {
 		var n int
 		var frontier uint64
@@ -171,8 +185,8 @@ func (w *Watch) Next(ctx context.Context, into kv.Delivery, limit, limitBytes in
 // A batch whose rows were all overwritten leaves only a gap. The watch must be behind for that, which the count of pending
 // updates shows. That count can lag, so the watch does not rely on it once it has seen a batch.
 func (w *Watch) shows() bool {
-	mayHide := w.backlog > 0 || w.sawBatch
-	return Shows(w.state, mayHide && w.batches && !w.gaveUp && w.state.Frontier > w.loadTo)
+	mayHide := w.exact || w.batches && (w.backlog > 0 || w.sawBatch)
+	return Shows(w.state, mayHide && !w.gaveUp && w.state.Frontier > w.loadTo)
 }
 
 // observe advances the state by d, whose new updates begin at from. It returns the last whole point among those: how many

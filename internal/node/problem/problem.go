@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/fold/condition"
+	"github.com/typedfold/fold/internal/fold/failure"
 	runtime "github.com/typedfold/fold/runtime"
 )
 
@@ -61,6 +62,9 @@ func nameOf(r condition.Row) string {
 // Named returns the condition for a result of Names, with the detail added to Short. One that only a newer node knows is
 // described by its name.
 func Named(name string) condition.Row {
+	if alert, ok := strings.CutSuffix(name, ": "+failure.Render); ok { // it shares the alert of the side buckets
+		return condition.Row{Alert: alert, Short: "Render fails"}
+	}
 	for _, c := range (runtime.Status{}).Conditions(time.Time{}) {
 		detail, ok := strings.CutPrefix(name, nameOf(c.Row))
 		if ok && c.Alert != "" && (detail == "" || detail[0] == ':') {

@@ -21,6 +21,8 @@ const (
 	DamageFile = "damage-found"
 	// StartingFile counts the latest runs that ended early.
 	StartingFile = "starting"
+	// RenderFile holds how many functions of Render the last process ran.
+	RenderFile = "render"
 	// MirrorFile holds how far a NATS mirror has been compared with its origin.
 	MirrorFile = "mirror.json"
 	// BallastFile reserves space for the day on which the disk is full.
@@ -104,6 +106,7 @@ var files = []file{
 	named(AdoptionFile, MovedHome|SetAside),
 	named(consumerName, MovedHome),
 	named(StartingFile, MovedHome),
+	named(RenderFile, Copied|MovedHome),
 	named(MirrorFile, Copied|MovedHome),
 	named(BallastFile, MovedHome),
 	matching(`rows-[ab]\.hash`, MovedHome), // the row file only repeats the rows, so that of a damaged store is removed

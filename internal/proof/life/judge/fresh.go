@@ -44,6 +44,25 @@ func syncIsFresh(h *history, result *Result) {
 
 // fleetWaitIsTrue checks the first read of each node after fold wait has passed. That later reads are no older is another check.
 func fleetWaitIsTrue(h *history, result *Result) {
+	h.afterFleetWaits(result, h.lacks)
+}
+
+// fleetWaitCoversRender is the same for what the function of Render has loaded.
+func fleetWaitCoversRender(h *history, result *Result) {
+	h.afterFleetWaits(result, func(p *process, v *record.View, isDue due) string {
+		if len(v.Rendered) == 0 {
+			return "Render has loaded nothing"
+		}
+		loaded := &record.View{Rows: slices.Clone(v.Rendered), End: v.End}
+		for i, row := range loaded.Rows {
+			loaded.Rows[i].Peeked = row.Stamp // a snapshot has no Peek
+		}
+		return h.lacks(p, loaded, isDue)
+	})
+}
+
+// afterFleetWaits calls lacks with the first view of each node that a wait has covered.
+func (h *history) afterFleetWaits(result *Result, lacks func(*process, *record.View, due) string) {
 	for _, wait := range h.byKind[record.FleetWait] {
 		if wait.Err != "" {
 			continue
@@ -54,7 +73,7 @@ func fleetWaitIsTrue(h *history, result *Result) {
 				continue
 			}
 			result.Cases++
-			if stale := h.lacks(p, p.views[next], acknowledgedBefore(wait.Start)); stale != "" {
+			if stale := lacks(p, p.views[next], acknowledgedBefore(wait.Start)); stale != "" {
 				result.fail("%s %s: fold wait exited with 0, and %s", clock(wait.End), p, stale)
 			}
 		}

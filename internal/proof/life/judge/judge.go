@@ -49,6 +49,7 @@ var checks = []struct {
 	{"Ready", "with NATS, only once caught up", readyMeansCaughtUp},
 	{"Ready", "without NATS, within seconds", readyWithoutNATS},
 	{"Fleet", "after fold wait, every node serves the bucket", fleetWaitIsTrue},
+	{"Fleet", "after fold wait, Render has loaded the change", fleetWaitCoversRender},
 	{"Revocation", "a strictly ready node serves what any wait has covered", strictNodesServeWaits},
 	{"Fence", "a new leader reads all earlier writes, and no more are stored", leadersReadEarlierWrites},
 	{"Fence", "no other writer succeeds after Campaign", othersAreFencedOut},

@@ -77,7 +77,12 @@ var lies = []struct {
 	{"ready with old rows", "with NATS", beReadyEarly},
 	{"never ready without NATS", "without NATS", func(s *story) { delete(s.records, "ready n-3") }},
 	{"ready only once NATS is back", "without NATS", func(s *story) { s.records["ready n-3"].End = s.tick() }},
-	{"a node lacks a deployment", "after fold wait", func(s *story) { s.row("after the wait", record.DeployKeys[0]).Rev = 0 }},
+	{"a proxy lacks a deployment", "after fold wait, Render", func(s *story) {
+		s.records["after the wait"].View.Rendered[0].Rev = 0
+	}},
+	{"a node lacks a deployment", "after fold wait, every", func(s *story) {
+		s.row("after the wait", record.DeployKeys[0]).Rev = 0
+	}},
 	{"a later process lacks a deployment", "a strictly ready node", func(s *story) {
 		s.records["look while cut"].View.StrictlyReady = true
 		s.row("look while cut", record.DeployKeys[0]).Rev = 0

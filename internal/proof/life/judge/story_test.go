@@ -88,7 +88,8 @@ func (s *story) tellCalls() {
 
 	s.plain("deployment", record.Row{Key: record.DeployKeys[0], Stamp: "deployment"})
 	s.add("fleet wait", record.FleetWait)
-	s.call("after the wait", record.Look).View.StrictlyReady = true
+	after := s.call("after the wait", record.Look).View
+	after.StrictlyReady, after.Rendered = true, []record.Row{s.edge[record.DeployKeys[0]]}
 	s.call("last look", record.Look)
 	pair := []record.Row{{Key: "left.0", Rev: 1, Stamp: "pair"}, {Key: "right.0", Rev: 2, Stamp: "pair"}}
 	gone := record.Row{Key: "left.gone", Rev: 3, Deleted: true}

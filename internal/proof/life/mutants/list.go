@@ -147,6 +147,11 @@ var All = []Mutant{
 		Event: "cut a node off", Check: "after fold wait, every node serves the bucket",
 	},
 	{
+		Name: "render", Guarantee: "Fleet", Fault: "fold wait does not wait for Render",
+		File: "runtime/fleet/responder.go", At: "func (a *answer) addRendered(", Then: "rendered.Serving = a.Serving",
+		Event: "deploy", Check: "after fold wait, Render has loaded the change",
+	},
+	{
 		Name: "strict", Guarantee: "Revocation", Fault: "a strict node stays ready without heartbeats",
 		File: "runtime/fleet/strict.go", At: "func (n *node) extendLease(", Then: "n.lease.offered = n.lease.offered.Add(time.Hour)",
 		Event: "forget a strict node", Check: "a node that was forgotten is not ready",

@@ -69,7 +69,7 @@ func (n *node) finish(call record.Record, err error) *record.View {
 
 func (n *node) view(keys []string) *record.View {
 	n.firstLists.Do(func() { n.listed() }) // from now on they must follow all that happens
-	v := &record.View{Start: time.Now()}
+	v := &record.View{Start: time.Now(), Rendered: n.proxy.loaded()}
 	status := n.edge.Status()
 	v.Durable, v.Hydrated, v.WatchUp = status.Durable, status.Hydrated, status.WatchUp
 	v.StrictlyReady = n.strict() && status.Ready() == nil

@@ -105,6 +105,8 @@ type View struct {
 	Rows     []Row
 	Rejected []string `json:",omitempty"`
 	Pairs    Pairs    `json:",omitzero"`
+	// Rendered has the DeployKeys as the function of Render last loaded them. It is empty before the first call.
+	Rendered []Row `json:",omitempty"`
 
 	// These are from the status just before the snapshot.
 	Durable           uint64

@@ -1,0 +1,132 @@
+package fleet
+
+import (
+	"context"
+	"errors"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/typedfold/fold/internal/testkit"
+	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
+	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
+	"github.com/typedfold/fold/internal/testkit/natstest"
+	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/natskv"
+	"github.com/typedfold/fold/runtime/store/logstore"
+)
+
+func inVirtualWorld(t *testing.T, test func(*world)) {
+	natstest.Virtual(t, func(t *testing.T) { test(newWorld(t, natskv.BucketConfig{})) })
+}
+
+// render runs a function on the routes, and waits for its first call. Each call takes its result from the channel.
+func (w *world) render(n *testNode) (results chan<- error) {
+	c := make(chan error)
+	go n.Render(w.ctx, func(ctx context.Context, _ *runtime.Snapshot) error {
+		select {
+		case err := <-c:
+			return err
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}, ft.RouteDesc)
+	c <- nil
+	return c
+}
+
+// waitFor runs WaitAll for ten seconds of virtual time, and compares its report.
+func (w *world) waitFor(want string, where ...Selector) (*Report, error) {
+	w.t.Helper()
+	ctx, cancel := context.WithTimeout(w.ctx, 10*time.Second)
+	defer cancel()
+	r, err := w.WaitAll(ctx, where...)
+	if r.String() != want || err != nil && !errors.Is(err, ErrNotServed) {
+		w.t.Fatalf("the wait gives %q (%v), want %q", r, err, want)
+	}
+	return r, err
+}
+
+func TestAWaitCoversRender(t *testing.T) {
+	inVirtualWorld(t, func(w *world) {
+		w.node("plain", nodeConfig{})
+		results := w.render(w.node("agent", nodeConfig{}))
+		testkit.Value(w.waitFor("2 applied"))
+
+		rev := w.put("a", "refused")
+		if r, _ := w.waitFor("1 applied, 1 behind"); r.Behind[0].Reason != reasonRendering {
+			w.t.Errorf("the reason is %q, want %q", r.Behind[0].Reason, reasonRendering)
+		}
+		testkit.Value(w.waitFor("2 applied", TablesOnly()))
+
+		results <- errors.New("nginx: invalid host")
+		_, err := w.waitFor("1 applied, 1 failed to render")
+		if !strings.Contains(err.Error(), `node "agent": "nginx: invalid host"`) {
+			w.t.Errorf("the error %q lacks the node or its error", err)
+		}
+		if r, err := w.Wait(w.ctx, rev); len(r.RenderFailed) != 1 || !errors.Is(err, ErrNotServed) {
+			w.t.Errorf("a wait for the write gives %q (%v), want a failure of Render", r, err)
+		}
+		other := testkit.Value(ft.NewHaltedWriter(w.bucket).Put(w.ctx, &foldtestv1.Halted{Id: []byte("x")}))
+		testkit.Value(w.Wait(w.ctx, other)) // the function does not read that table
+		w.waitFor("1 applied, 1 failed to render")
+
+		results <- nil // the retry
+		testkit.Value(w.waitFor("2 applied"))
+		testkit.Value(ft.NewHaltedWriter(w.bucket).Put(w.ctx, &foldtestv1.Halted{Id: []byte("y")}))
+		testkit.Value(w.waitFor("2 applied"))
+	})
+}
+
+func TestAWaitCoversAnAgentThatHasRestarted(t *testing.T) {
+	inVirtualWorld(t, func(w *world) {
+		path := filepath.Join(w.t.TempDir(), "fold")
+		start := func() *testNode {
+			return w.node("agent", nodeConfig{store: testkit.Value(logstore.Open(path, logstore.Options{}))})
+		}
+		w.put("a", "1")
+		n := start()
+		w.render(n)
+		testkit.Must(w.t, n.Close())
+
+		n = start()
+		if r, _ := w.waitFor("0 applied, 1 behind"); r.Behind[0].Reason != reasonNoRender {
+			w.t.Errorf("the reason is %q, want %q", r.Behind[0].Reason, reasonNoRender)
+		}
+		w.render(n)
+		testkit.Value(w.waitFor("1 applied"))
+		testkit.Must(w.t, n.Close())
+
+		n = start() // a release without Render
+		sleep(w.ctx, time.Minute)
+		testkit.Value(w.waitFor("1 applied"))
+		testkit.Must(w.t, n.Close())
+		start()
+		testkit.Value(w.waitFor("1 applied"))
+	})
+}
+
+func TestMinNodes(t *testing.T) {
+	inVirtualWorld(t, func(w *world) {
+		w.put("a", "1")
+		w.node("a", nodeConfig{labels: map[string]string{"zone": "1"}})
+		b := w.node("b", nodeConfig{})
+		testkit.Value(w.waitFor("2 applied", MinNodes(2)))
+		if _, err := w.waitFor("1 applied", MinNodes(2), Where("zone", "1")); err == nil {
+			w.t.Error("the wait has passed with one selected node of two")
+		}
+		testkit.Must(w.t, b.Close())
+		if _, err := w.waitFor("1 applied", MinNodes(2)); err == nil || !strings.Contains(err.Error(), "2 nodes are") {
+			w.t.Errorf("with a stopped node the error is %v, want one that names the number", err)
+		}
+		passed := make(chan error)
+		go func() {
+			_, err := w.WaitAll(w.ctx, MinNodes(2))
+			passed <- err
+		}()
+		sleep(w.ctx, 5*time.Second)
+		w.node("b", nodeConfig{})
+		testkit.Must(w.t, <-passed)
+	})
+}

@@ -17,8 +17,7 @@ import (
 // a tenth of it within a minute or a quarter within an hour, or that a tenth was deleted within an hour. It leaves out
 // writes of a status, and rows that come and go or keep changing. Counts above 2,048 are estimates.
 type MassChange struct {
-	// Last is the server's time of the latest change. If a burst in a new bucket has taken minutes to confirm, it is
-	// the time of that. Within is "1m" or "1h".
+	// Last is the server's time of the latest change. Within is "1m" or "1h".
 	Last        time.Time `json:"last"`
 	Within      string    `json:"within"`
 	Overwritten uint64    `json:"overwritten"`

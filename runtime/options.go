@@ -129,7 +129,7 @@ type Options struct {
 	StuckAfter time.Duration
 	// MassDeleteAt is the number of rows whose loss within a minute logs a warning and sets TableStatus.MassDelete;
 	// default 1000. The threshold drops to a tenth if they were at least half of the table, unless sessions own them.
-	// With a journal, rows that come and go don't count. The deletes are still applied.
+	// With a journal, a loss of less than half counts only if the rows were old. The deletes are still applied.
 	MassDeleteAt uint64
 	// Journal keeps the values that the fold replaces, so that changes can be listed and reverted, and turns on
 	// TableStatus.MassChange. By default there is none.

@@ -168,11 +168,6 @@ func TestServersRevert500Routes(t *testing.T) {
 				w.route(t, domain(i), "bad")
 			}
 			w.awaitAll(t, f)
-			f.Status() // judges the changes so far, so that a late stall of the test can't hide their burst
-		}
-		testkit.Eventually(t, "the burst is confirmed", func() bool { return f.Status().Tables[0].MassChange != nil })
-		if m := f.Status().Tables[0].MassChange; m.Removed == 0 || m.Overwritten == 0 {
-			t.Errorf("the mass change is %+v", m)
 		}
 
 		ctx, stop := context.WithCancel(testkit.Context(t))

@@ -18,54 +18,34 @@ type Change struct {
 
 func (c *Change) changed() uint64 { return c.Overwritten + c.Removed }
 
+// minRows is the fewest rows of a mass change.
+const minRows = 20
+
 // The share of a table that has changed, times the age of the youngest old value, must reach these. For traffic that
 // is steady, the product is the window. For a job that rewrites or sweeps a table, it is the job's period.
 const (
 	unusualInAMinute = 90 * time.Minute
-	unusualForASweep = 6 * time.Hour  // a busy hour brings several times the rows of an average one
 	unusualInAnHour  = 16 * time.Hour // longer than a working day or a night
 )
 
-// judge looks for a mass change and a mass delete that end at the latest change.
-func (w *Watch) judge(now time.Time) {
-	l := &w.latest
-	if w.size < 0 || l.at == 0 {
+// judge looks for a mass change that ends at the latest change.
+func (w *Watch) judge() {
+	if w.size < 0 || w.unjudged == 0 {
 		return
 	}
-	if l.unjudged > 0 {
-		l.unjudged = 0
-		lastMinute := w.changedAfter(l.at - int64(time.Minute))
-		bar := unusualForASweep
-		if !w.isSweep(lastMinute) {
-			bar = unusualInAMinute
-			w.findFirstBurst(now, lastMinute)
-		}
-		minute := w.unusual(lastMinute, bar)
-		// Rows that were reported don't count again. Otherwise each ordinary edit would renew the alert for an hour.
-		from := max(l.at-int64(time.Hour), w.report.Change.Last.UnixNano())
-		hour := w.unusual(w.changedAfter(from), unusualInAnHour)
-		switch {
-		case w.isShare(minute.changed(), minute.Rows, 10):
-			w.found(minute, "1m")
-		case w.isShare(hour.changed(), hour.Rows, 4) || w.isShare(hour.Removed, hour.Rows, 10):
-			w.found(hour, "1h")
-		}
-		w.lost(minute.Removed)
+	w.unjudged = 0
+	minute := w.unusual(w.latest-int64(time.Minute), unusualInAMinute)
+	// Rows that were reported don't count again. Otherwise each ordinary edit would renew the alert for an hour.
+	hour := w.unusual(max(w.latest-int64(time.Hour), w.report.Change.Last.UnixNano()), unusualInAnHour)
+	switch {
+	case w.isShare(minute.changed(), minute.Rows, 10):
+		w.found(minute, "1m")
+	case w.isShare(hour.changed(), hour.Rows, 4) || w.isShare(hour.Removed, hour.Rows, 10):
+		w.found(hour, "1h")
 	}
-	w.confirmFirstBurst(now)
-}
-
-// isSweep reports whether these changes look like the work of a job that removes expired rows. Such a job leaves the
-// newer rows, and takes those that have come in one after the other during one of its periods.
-func (w *Watch) isSweep(rows []row) bool {
-	removed := oldestFirst(rows, func(r row) bool { return r.removed && r.age >= longestPeriod })
-	n := len(removed)
-	if n == 0 || int64(n)<<w.halved > 4*w.size {
-		return false
+	if minute.Removed >= w.cfg.DeletesAt/2 { // an estimate may be too low
+		w.oldRemovedAt = time.Now()
 	}
-	overwritten := oldestFirst(rows, func(r row) bool { return !r.removed && r.age >= longestPeriod })
-	spread := removed[n/10].age - removed[n-1-n/10].age // without the few that others have removed
-	return len(overwritten) < n && spread >= 5*time.Minute && spread <= longestPeriod
 }
 
 func (w *Watch) found(c Change, within string) {
@@ -80,19 +60,18 @@ func (w *Watch) isShare(changed, rows, oneIn uint64) bool {
 	return changed>>w.halved >= minRows && changed*oneIn >= rows
 }
 
-func (w *Watch) changedAfter(from int64) (rows []row) {
+// unusual returns the largest set of the changes after a time whose share of the table, times its least age, reaches
+// the bar.
+func (w *Watch) unusual(after int64, bar time.Duration) (largest Change) {
+	var old []row
 	for _, r := range w.rows {
-		if r.changes > 0 && r.at > from {
-			rows = append(rows, r)
+		if r.at > after && r.age >= bar {
+			old = append(old, r)
 		}
 	}
-	return rows
-}
-
-// unusual returns the largest set of these rows whose share of the table, times its least age, reaches the bar.
-func (w *Watch) unusual(rows []row, bar time.Duration) (largest Change) {
+	slices.SortFunc(old, func(a, b row) int { return cmp.Compare(b.age, a.age) })
 	c, authors := Change{Rows: uint64(w.size)}, map[string]int{}
-	for _, r := range oldestFirst(rows, func(r row) bool { return r.age >= bar }) {
+	for _, r := range old {
 		w.add(&c, r)
 		if authors[r.author]++; authors[r.author] > authors[c.Author] {
 			c.Author = r.author
@@ -117,11 +96,4 @@ func (w *Watch) add(c *Change, r row) {
 	if at := time.Unix(0, r.at); at.After(c.Last) {
 		c.Last = at
 	}
-}
-
-// oldestFirst returns the rows that keep accepts, by the age of what their change has replaced.
-func oldestFirst(rows []row, keep func(row) bool) []row {
-	rows = slices.DeleteFunc(slices.Clone(rows), func(r row) bool { return !keep(r) })
-	slices.SortFunc(rows, func(a, b row) int { return cmp.Compare(b.age, a.age) })
-	return rows
 }

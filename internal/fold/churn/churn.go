@@ -6,8 +6,7 @@
 // the share of a table that has changed by the age of the old values. The store has those ages, so a node that has just
 // started needs no time to learn.
 //
-// Two accidents hit only young values, and have rules of their own: the wipe of a busy table, and the first burst in a
-// new bucket, as when somebody tries the alerts out.
+// A wipe is reported whatever the ages are.
 package churn
 
 import (
@@ -18,19 +17,10 @@ import (
 )
 
 const (
-	// minRows is the fewest rows of a mass change.
-	minRows = 20
-	// young is the age below which a row may be part of a table's ordinary turnover, whatever else is known.
-	young = 15 * time.Minute
-	// longestPeriod is that of an hourly job that runs late. What a slower job does is not taken for a routine.
-	longestPeriod = 70 * time.Minute
-	// A write that keeps a value, such as that of a status, overwrites its time. If that may have happened before the
-	// start, a value that then outlasts longestPeriod has presumedAge.
-	presumedAge = 6 * time.Hour
-	// busyAfter is the number of changes from which the overwrites of a row are its routine, also after a night's rest.
+	// busyAfter is the number of changes from which a row is a counter, whose overwrites don't count.
 	busyAfter = 10
-	// A Watch remembers a removed row and the table's size for shortMemory. Other rows outlast a long weekend.
-	shortMemory, longMemory = 2 * time.Hour, 4 * 24 * time.Hour
+	// memory is how long a Watch remembers a row that is not written. It outlasts a long weekend.
+	memory = 4 * 24 * time.Hour
 	// maxSample is the number of rows above which a Watch halves the share of the keys that it follows.
 	maxSample = 2048
 )
@@ -47,63 +37,43 @@ type Config struct {
 
 // Watch follows one table. It is safe for concurrent use.
 type Watch struct {
-	cfg     Config
-	started time.Time
-	seed    maphash.Seed
+	cfg  Config
+	seed maphash.Seed
 
 	mu     sync.Mutex
 	size   int64          // the table's rows, or -1 if they are not counted
 	rows   map[uint64]row // those written lately, by the hash of the key
 	halved int            // it follows the keys whose hashes begin with that many zero bits
-	first  update         // the first that Note has got
-	latest latest
-	burst  firstBurst
-	slots  []slot // of the commits within shortMemory
+	slots  []slot         // of the last minute's commits
 	report Report
 
-	forgotAt, deletedAt time.Time
+	// The server's times of the newest change, and of the first that is not judged yet.
+	latest, unjudgedSince int64
+	unjudged              int
+	committing            bool // from the first Note of a commit until Committed, size lags behind rows
 
-	// From the first Note of a commit until Committed, size and slots lag behind rows.
-	committing bool
-	lostSoFar  uint64 // the most rows that a verdict has found lost in that time
-}
-
-// update is the place of an update in the bucket.
-type update struct {
-	at       int64
-	revision uint64
-}
-
-// latest describes the changes that Note has got last.
-type latest struct {
-	at       int64 // the server's time of the newest
-	noted    time.Time
-	revision uint64
-	unjudged int   // changes of the sample since it was last judged
-	firstAt  int64 // the server's time of the first of those
+	forgotAt     time.Time
+	oldRemovedAt time.Time // when the rule of ages last found deletes unusual
 }
 
 // row is what is known of a key. Times are the server's, in nanoseconds.
 type row struct {
 	born, since int64 // when the row, and its present value, were first known to be there
 	touched     int64
+	revision    uint64 // of the latest update
 	gone        bool
-	presumed    bool // the value may be far older than since
+	changes     uint32
 
 	// The change that has replaced the oldest value within an hour, if changes is not 0.
 	at                int64
 	age               time.Duration
 	removed, unmarked bool
 	author            string
-
-	changes   uint32
-	changedAt int64  // the time of the latest change
-	revision  uint64 // of the latest update
 }
 
-// New returns a Watch that starts now.
+// New returns a Watch for one table.
 func New(cfg Config) *Watch {
-	return &Watch{cfg: cfg, started: time.Now(), seed: maphash.MakeSeed(), size: -1}
+	return &Watch{cfg: cfg, seed: maphash.MakeSeed(), size: -1, rows: map[uint64]row{}}
 }
 
 // Update describes a put or a delete of an existing row.
@@ -133,55 +103,47 @@ func (w *Watch) Note(u Update, differs func() bool) {
 	if u.At == 0 {
 		u.At = time.Now().UnixNano()
 	}
-	if w.first.at == 0 {
-		w.first = update{u.At, u.Revision}
-	}
 	r, known := w.rows[hash]
 	if known && u.Revision != 0 && r.revision == u.Revision { // a failed commit is repeated
 		return
 	}
 	if !known || r.gone {
-		// An old row that is put back is as old as before. So a wrong prune is found when it runs again.
-		if putBack := r.gone && r.age >= unusualInAMinute && r.changes < busyAfter; !putBack {
-			r.born = u.Written
-		}
-		r.since, r.presumed, r.gone = u.Written, false, false
+		r.born, r.since, r.gone = u.Written, u.Written, false
 	}
-	switch {
-	case u.Removed || differs():
-		w.advance(u)
+	if u.Removed || differs() {
+		w.advance(u.At)
 		r.change(u)
-	case !known:
-		r.presumed = u.Written <= w.started.UnixNano()
 	}
 	r.touched, r.revision = u.At, u.Revision
-	w.keep(hash, r)
+	w.rows[hash] = r
+	if len(w.rows) > maxSample {
+		w.halved++
+		maps.DeleteFunc(w.rows, func(hash uint64, _ row) bool { return !w.follows(hash) })
+	}
 }
+
+func (w *Watch) follows(hash uint64) bool { return hash>>(64-w.halved) == 0 }
 
 // advance moves the end of the windows to a change. A fold that catches up gets hours of changes at once, so it first
 // judges those that are about to leave the window of a minute.
-func (w *Watch) advance(u Update) {
-	l := &w.latest
-	if l.unjudged >= minRows && time.Duration(u.At-l.firstAt) > time.Minute/2 {
-		w.judge(time.Now())
+func (w *Watch) advance(at int64) {
+	if w.unjudged >= minRows && time.Duration(at-w.unjudgedSince) > time.Minute/2 {
+		w.judge()
 	}
-	if l.unjudged == 0 {
-		l.firstAt = u.At
+	if w.unjudged == 0 {
+		w.unjudgedSince = at
 	}
-	l.at, l.noted, l.revision = max(l.at, u.At), time.Now(), max(l.revision, u.Revision)
-	l.unjudged++
+	w.latest, w.unjudged = max(w.latest, at), w.unjudged+1
 }
 
 func (r *row) change(u Update) {
-	if r.changes < busyAfter && time.Duration(u.At-r.changedAt) > unusualInAnHour { // daily edits don't add up
+	if r.changes < busyAfter && time.Duration(u.At-r.since) > unusualInAnHour { // daily edits don't add up
 		r.changes = min(r.changes, 1)
 	}
-	age := r.ageAt(u)
-	if r.changes == 0 || age >= r.age || time.Duration(u.At-r.at) > time.Hour {
-		r.at, r.age, r.removed, r.unmarked = u.At, age, u.Removed, u.Unmarked
-		r.author = u.Author
+	if age := r.ageAt(u); r.changes == 0 || age >= r.age || time.Duration(u.At-r.at) > time.Hour {
+		r.at, r.age, r.removed, r.unmarked, r.author = u.At, age, u.Removed, u.Unmarked, u.Author
 	}
-	r.since, r.presumed, r.gone, r.changedAt = u.At, false, u.Removed, u.At
+	r.since, r.gone = u.At, u.Removed
 	r.changes++
 }
 
@@ -196,24 +158,7 @@ func (r *row) ageAt(u Update) time.Duration {
 	case u.SeenUntil != 0:
 		until = min(until, u.SeenUntil)
 	}
-	age := time.Duration(max(until-from, 0))
-	if r.presumed && age > longestPeriod {
-		return max(age, presumedAge)
-	}
-	return age
-}
-
-func (w *Watch) follows(hash uint64) bool { return hash>>(64-w.halved) == 0 }
-
-func (w *Watch) keep(hash uint64, r row) {
-	if w.rows == nil {
-		w.rows = map[uint64]row{}
-	}
-	w.rows[hash] = r
-	if len(w.rows) > maxSample {
-		w.halved++
-		maps.DeleteFunc(w.rows, func(hash uint64, _ row) bool { return !w.follows(hash) })
-	}
+	return time.Duration(max(until-from, 0))
 }
 
 // forget drops the rows that no verdict needs. The store has the time of a row's last write.
@@ -221,13 +166,9 @@ func (w *Watch) forget(now time.Time) {
 	w.forgotAt = now
 	maps.DeleteFunc(w.rows, func(_ uint64, r row) bool {
 		idle := time.Duration(now.UnixNano() - r.touched)
-		shortLived := r.gone && r.age < young && w.burst.rows == 0
-		return idle > longMemory || r.gone && idle > shortMemory || shortLived && idle > time.Minute
+		return idle > memory || r.gone && (idle > time.Hour || idle > time.Minute && r.age < unusualInAMinute)
 	})
-	switch {
-	case len(w.rows) == 0:
-		w.rows, w.halved = nil, 0
-	case len(w.rows) < maxSample/8 && w.halved > 0:
+	if len(w.rows) < maxSample/8 && w.halved > 0 {
 		w.halved--
 	}
 }
@@ -250,7 +191,7 @@ func (w *Watch) Report(rows int64) Report {
 		w.size = rows
 	}
 	if !w.committing {
-		w.judge(now)
+		w.judge()
 		if now.Sub(w.forgotAt) >= time.Minute {
 			w.forget(now)
 		}
@@ -260,12 +201,12 @@ func (w *Watch) Report(rows int64) Report {
 }
 
 func (w *Watch) share(now time.Time, window time.Duration) float64 {
-	if w.size < 0 || time.Duration(now.UnixNano()-w.latest.at) > window {
+	if w.size < 0 || time.Duration(now.UnixNano()-w.latest) > window {
 		return 0
 	}
 	var changed, removed int64
 	for _, r := range w.rows {
-		if r.changes > 0 && time.Duration(now.UnixNano()-r.changedAt) <= window {
+		if r.changes > 0 && time.Duration(now.UnixNano()-r.since) <= window {
 			changed += 1 << w.halved
 			if r.gone {
 				removed += 1 << w.halved

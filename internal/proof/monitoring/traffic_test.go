@@ -202,27 +202,15 @@ var busy = traffic{400, 10 * time.Minute, func(d *day, i int) {
 
 // pasts are what the table has been through before an accident.
 var pasts = map[string]func(d *day){
-	"a new bucket": func(*day) { time.Sleep(time.Second) },
-	"a few seconds of traffic in a new bucket": func(d *day) {
-		for job := 1000; job < 1400; job++ {
-			d.put(job, job+1, "job")
-			d.remove(job, job+1)
-			d.put(999, 1000, job)
-			time.Sleep(10 * time.Millisecond)
-		}
-	},
-	"a quiet hour": func(*day) { time.Sleep(time.Hour) },
+	"a quiet day": func(*day) { time.Sleep(24 * time.Hour) },
 	"a restart after a day and some jobs": func(d *day) {
 		time.Sleep(24 * time.Hour)
 		d.run(ordinaryTraffic["jobs beside rows that stay"], 20, time.Hour)
 		d.startNode()
 	},
-	"a restart under a controller": func(d *day) {
+	"a controller": func(d *day) {
 		time.Sleep(24 * time.Hour)
-		next := d.run(busy, 0, time.Hour)
-		time.Sleep(time.Second)
-		d.startNode()
-		d.run(busy, next, 80*time.Minute)
+		d.run(busy, 0, time.Hour)
 	},
 }
 
@@ -272,32 +260,14 @@ func TestAWipeOfShortLivedRowsIsAProblem(t *testing.T) {
 	})
 }
 
-func TestAQueueThatFillsAndDrainsIsNoProblem(t *testing.T) {
+func TestAWipeInANodesFirstMinuteIsAProblem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newDay(t, 0)
-		d.run(ordinaryTraffic["jobs beside rows that stay"], 0, time.Hour)
-		for night := range 3 {
-			d.run(traffic{period: 24 * time.Hour}, 0, 3*time.Hour)
-			d.put(10_000+200*night, 10_200+200*night, "job")
-			time.Sleep(30*time.Second + time.Duration(night)*20*time.Minute)
-			d.remove(10_000+200*night, 10_200+200*night)
-		}
-		d.run(traffic{period: 24 * time.Hour}, 0, time.Hour)
+		d := newDay(t, 400)
+		d.run(counters(400, time.Second), 0, 5*time.Second)
+		d.startNode()
+		d.remove(0, 400)
+		d.wantAlert([]string{"mass_delete"})
 	})
-}
-
-func TestAWrongPruneThatRunsAgainIsAProblemAgain(t *testing.T) {
-	for _, age := range []time.Duration{time.Second, 48 * time.Hour} {
-		synctest.Test(t, func(t *testing.T) {
-			d := newDay(t, 400)
-			time.Sleep(age)
-			for range 3 {
-				d.remove(0, 130)
-				d.wantAlert([]string{"mass_change"})
-				d.put(0, 130, "good")
-			}
-		})
-	}
 }
 
 func TestCountersThatRestAtNightAreNoProblem(t *testing.T) {
@@ -324,51 +294,6 @@ func TestCountersAreNoProblemForANodeThatWasDown(t *testing.T) {
 	})
 }
 
-// The new node first sees each row through a status, which hides how young its value is.
-func TestShortLivedRowsWithAStatusAreNoProblemAfterARestart(t *testing.T) {
-	waves := traffic{0, 5 * time.Minute, func(d *day, i int) {
-		first := 100 * (i / 3)
-		switch i % 3 {
-		case 0:
-			d.put(first, first+100, "job")
-		case 1:
-			d.writeStatus(first, first+100)
-		case 2:
-			d.remove(first, first+100)
-		}
-	}}
-	synctest.Test(t, func(t *testing.T) {
-		d := newDay(t, 0)
-		d.run(ordinaryTraffic["jobs beside rows that stay"], 0, 30*time.Minute)
-		time.Sleep(2 * time.Hour) // the bucket is no longer new
-		next := d.run(waves, 0, waves.period+time.Second)
-		d.startNode()
-		d.run(waves, next, 30*time.Minute)
-	})
-}
-
-func TestAnHourlySweepAfterBusyHoursIsNoProblem(t *testing.T) {
-	testkit.Long(t)
-	for _, keptHours := range []int{2, 6, 24} {
-		synctest.Test(t, func(t *testing.T) {
-			ends, swept := []int{0}, 0
-			jobs := traffic{0, 15 * time.Minute, func(d *day, i int) {
-				n := 4
-				if hour := i / 4 % 24; hour >= 9 && hour < 15 {
-					n = 24
-				}
-				d.put(ends[i], ends[i]+n, "job")
-				ends = append(ends, ends[i]+n)
-				if expired := i - 4*keptHours; i%4 == 0 && expired > 0 {
-					d.remove(swept, ends[expired])
-					swept = ends[expired]
-				}
-			}}
-			newDay(t, 0).run(jobs, 0, time.Duration(keptHours+18)*time.Hour)
-		})
-	}
-}
-
 func TestALargeSweepInABucketsFirstDayIsNoProblem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newDay(t, 0)
@@ -386,7 +311,6 @@ func TestALargeSweepInABucketsFirstDayIsNoProblem(t *testing.T) {
 func TestAPruneOfOldRowsThatCameWithinAnHourIsAProblem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newDay(t, 0)
-		d.run(ordinaryTraffic["jobs beside rows that stay"], 0, time.Hour) // the bucket is not new
 		d.run(lasting(10, 5*time.Minute, 40), 0, 200*time.Minute)
 		time.Sleep(24 * time.Hour)
 		d.startNode()
@@ -404,16 +328,6 @@ func TestABadDeployOfRowsThatAreEditedDailyIsAProblem(t *testing.T) {
 			d.put(hour%24*2, hour%24*2+2, hour)
 		}
 		d.put(0, 48, "bad")
-		d.wantAlert([]string{"mass_change"})
-	})
-}
-
-func TestABurstThatIsConfirmedLateIsAProblemFor15Minutes(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		d := newDay(t, 400)
-		time.Sleep(12 * time.Minute)
-		d.put(0, 200, "bad")
-		time.Sleep(18 * time.Minute)
 		d.wantAlert([]string{"mass_change"})
 	})
 }

@@ -79,7 +79,7 @@ func TestAnAccidentFiresItsAlerts(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				d = newDay(t, 400)
 				d.keepsScrapes = true
-				pasts["a quiet hour"](d)
+				pasts["a quiet day"](d)
 				c.happen(d)
 				d.wantAlert(c.want)
 			})
@@ -87,7 +87,7 @@ func TestAnAccidentFiresItsAlerts(t *testing.T) {
 			for _, problem := range c.want {
 				want = append(want, alerts[problem])
 			}
-			wantAlerts(t, d.scrapes, 3600+15, want...)
+			wantAlerts(t, d.scrapes, 24*3600+15, want...)
 		})
 	}
 }

@@ -75,10 +75,8 @@ func TestMassChange(t *testing.T) {
 func TestANodeThatWasDownFindsAMassDeleteInItsBacklog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newUndoNode(t, rig.Backends[1], kvtest.Limits{})
-		for range 5 { // so that the bucket is not new
-			for i := range 300 {
-				n.write(fmt.Sprint("d", i, "=good"))
-			}
+		for i := range 300 {
+			n.write(fmt.Sprint("d", i, "=good"))
 		}
 		time.Sleep(24 * time.Hour)
 		n.start()

@@ -116,7 +116,7 @@ func TestRevertOfAPurgeThatOverflowsTheJournal(t *testing.T) {
 			n.write(fmt.Sprint("d", i, "=", strings.Repeat("x", 1000)))
 		}
 		good := n.start().applied()
-		time.Sleep(time.Minute)
+		time.Sleep(2 * time.Hour)
 		n.purgeStream()
 		time.Sleep(30 * time.Minute)
 		if m := n.Fold.Status().Tables[0].MassChange; m == nil || m.Purged != 100 {

@@ -42,8 +42,13 @@ func (b *Bucket) LastVersions(ctx context.Context, scope kv.Scope) iter.Seq2[kv.
 // VersionsAfter lists the messages after a revision, in order and without their values. After 0 it is like
 // [Bucket.LastVersions]. It is for the packages of this module.
 func (b *Bucket) VersionsAfter(ctx context.Context, revision uint64) iter.Seq2[kv.KeyVersion, error] {
+	return b.VersionsIn(ctx, kv.AllKeys(), revision)
+}
+
+// VersionsIn is like [Bucket.VersionsAfter], but lists only the keys of a scope.
+func (b *Bucket) VersionsIn(ctx context.Context, scope kv.Scope, revision uint64) iter.Seq2[kv.KeyVersion, error] {
 	return func(yield func(kv.KeyVersion, error) bool) {
-		req := kv.OpenRequest{After: kv.CursorAt(revision), OnGap: kv.GapIgnored}
+		req := kv.OpenRequest{Scope: scope, After: kv.CursorAt(revision), OnGap: kv.GapIgnored}
 		err := b.listFrom(ctx, req, openKeys, func(u *kv.Update) bool { return yield(keyVersionOf(u), nil) })
 		if err != nil {
 			yield(kv.KeyVersion{}, fmt.Errorf("list the versions after revision %d: %w", revision, err))

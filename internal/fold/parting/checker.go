@@ -6,6 +6,7 @@ import (
 	"errors"
 	"log/slog"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/typedfold/fold/internal/fold/task"
@@ -27,6 +28,8 @@ const (
 	partedEvery, partedShare = time.Minute, 2 * time.Second
 	// leastRest follows each comparison, so that waits can't keep the origin busy.
 	leastRest = 50 * time.Millisecond
+	// mostListed is the most messages that a wait compares one by one, unless the node has a reason for a comparison.
+	mostListed = 1000
 )
 
 // Config is what a node needs to compare its mirror.
@@ -39,6 +42,8 @@ type Config struct {
 	File string
 	// Strict sets State.Awaited until the first comparison, or until the node has warned that it can make none.
 	Strict bool
+	// Scoped is true if the node receives only some keys, so that it can't see the pauses in the writes.
+	Scoped bool
 	Log    *slog.Logger
 }
 
@@ -68,6 +73,9 @@ type checker struct {
 
 	due      time.Time // of the next comparison, or zero if there is no reason for one
 	thorough bool      // that one begins at record.Compared
+
+	// unsure has the longest pauses since record.Compared whose last message the origin no longer had.
+	unsure []pause
 }
 
 // Start adds the task that compares the mirror. On a bucket that is no mirror it sends no request.
@@ -100,8 +108,13 @@ func (c *checker) attempt(ctx context.Context) (task.Next, error) {
 	if r.rewound {
 		c.record.Compared, c.record.Checked = 0, 0
 	}
-	if r.routine && c.due.IsZero() && !r.doubt && info.Connected && c.hasOtherMessage(ctx, r.pauses, received) {
+	calm := c.due.IsZero() && !r.doubt && info.Connected
+	unlisted := min(received-min(c.record.Compared, received), max(info.Messages, received-min(info.Last, received)))
+	brief := len(r.asked) > 0 && calm && !c.Scoped && c.pair != nil && unlisted > mostListed
+	if (r.routine && calm || brief) && c.hasOtherMessage(ctx, r.pauses, received) || brief && c.hasLaterMessage(ctx) {
 		r.doubt, r.thorough = true, true
+	} else if brief {
+		c.record.Compared, c.unsure = c.record.Checked, nil
 	}
 	c.thorough = c.thorough || r.thorough || len(r.asked) > 0
 	if r.doubt {
@@ -156,7 +169,9 @@ func (c *checker) hasOtherMessage(ctx context.Context, pauses []pause, received 
 		if err != nil {
 			return true // a comparison is repeated until it succeeds
 		}
-		if theirs.Version.Seq() == p.after.Revision && theirs.UnixNano != p.after.UnixNano {
+		if theirs.Version.Seq() != p.after.Revision {
+			c.unsure = keepLongest(c.unsure, p)
+		} else if theirs.UnixNano != p.after.UnixNano {
 			seen.Samples = append(seen.Samples, protocol.SampleDiffers)
 		}
 	}
@@ -165,6 +180,15 @@ func (c *checker) hasOtherMessage(ctx context.Context, pauses []pause, received 
 	}
 	c.record.Checked = max(c.record.Checked, received)
 	return false
+}
+
+// hasLaterMessage settles the pauses that the routine check could not. It reports whether the origin has a message that
+// was written after one of them, at a revision before it. The mirror has skipped that message.
+func (c *checker) hasLaterMessage(ctx context.Context) bool {
+	return slices.ContainsFunc(c.unsure, func(p pause) bool {
+		theirs, err := lateMessage(ctx, c.pair.Origin, p.after.Revision, 1)
+		return err != nil || theirs.UnixNano > p.after.UnixNano
+	})
 }
 
 // compare runs a comparison, and plans the next one if there is a reason.
@@ -184,7 +208,7 @@ func (c *checker) compare(ctx context.Context) {
 	c.record.Checked, c.record.Parted, c.record.Remedy = result.Mark, result.Parted, ""
 	c.record.Key = result.Key
 	if from <= was.Compared || result.Mark < was.Compared {
-		c.record.Compared = result.Mark
+		c.record.Compared, c.unsure = result.Mark, nil
 	}
 	if result.Parted == "" {
 		if was.Parted != "" {

@@ -128,36 +128,41 @@ type comparison struct {
 // The mirror had that message when the mark was set. So the origin has not lost it since, or it would have another
 // there. Whatever the mirror has skipped since comes after it.
 func (c *comparison) mergeFrom(ctx context.Context, mark uint64) (Result, error) {
+	first, second := c.Origin, c.Mirror
+	if c.Partial { // most of the origin's messages may not be copied
+		first, second = second, first
+	}
 	for back := uint64(1); ; back *= nearEnough {
-		theirs, err := c.lateMessage(ctx, mark)
-		at := theirs.Version.Seq()
-		var ours kv.KeyVersion
+		found, err := lateMessage(ctx, first, mark, nearEnough)
+		at := found.Version.Seq()
+		var other kv.KeyVersion
 		if err == nil && at != 0 {
-			ours, err = versionOf(c.Mirror.EntryFrom(ctx, at))
+			other, err = versionOf(second.EntryFrom(ctx, at))
 		}
 		if err != nil {
 			return Result{}, err
 		}
-		if Same(ours, theirs) { // also if there is no such message
+		if Same(found, other) { // also if there is no such message
 			return c.merge(ctx, at)
 		}
 		mark = at - min(back, at)
 	}
 }
 
-// lateMessage returns the origin's last message up to a revision, or one that is nearEnough to it. It returns the zero
-// value if there is none. The server finds only the next message, and most of those before a mark may be overwritten.
-func (c *comparison) lateMessage(ctx context.Context, upTo uint64) (found kv.KeyVersion, _ error) {
-	none := upTo + 1 // the origin has no message from here to upTo
+// lateMessage returns a log's last message up to a revision, or one that is less than slack before it. It returns
+// the zero value if there is none. The server finds only the next message, and most of those before a mark may be
+// overwritten.
+func lateMessage(ctx context.Context, log Log, upTo, slack uint64) (found kv.KeyVersion, _ error) {
+	none := upTo + 1 // the log has no message from here to upTo
 	for back := uint64(1); none > 1; back *= 16 {
 		from := none - min(back, none-1)
 		if at := found.Version.Seq(); at != 0 {
-			if none <= at+nearEnough {
+			if none <= at+slack {
 				break
 			}
 			from = (at + none) / 2
 		}
-		next, err := versionOf(c.Origin.EntryFrom(ctx, from))
+		next, err := versionOf(log.EntryFrom(ctx, from))
 		if err != nil {
 			return found, err
 		}
@@ -172,6 +177,9 @@ func (c *comparison) lateMessage(ctx context.Context, upTo uint64) (found kv.Key
 
 // merge goes through both logs after a revision, and checks the key of each message that only one of them has.
 func (c *comparison) merge(ctx context.Context, after uint64) (Result, error) {
+	if c.Partial && c.ours.First > 0 { // a mirror that began later lacks the earlier messages
+		after = max(after, min(c.ours.First-1, c.ours.Last))
+	}
 	nextOurs, stopOurs := iter.Pull2(c.messages(ctx, c.Mirror, after))
 	defer stopOurs()
 	nextTheirs, stopTheirs := iter.Pull2(c.messages(ctx, c.Origin, after))
@@ -238,10 +246,10 @@ func (c *comparison) isSkipped(ctx context.Context, theirs kv.KeyVersion) (bool,
 	if err != nil || !c.judge(ours, theirs) {
 		return false, err
 	}
-	if !c.theirs.Retention.History || ours.Version.Seq() <= theirs.Version.Seq() {
+	if !c.theirs.Retention.History {
 		return true, nil
 	}
-	theirs, err = versionOf(c.Origin.Entry(ctx, theirs.Key)) // the origin may have the mirror's message too
+	theirs, err = versionOf(c.Origin.Entry(ctx, theirs.Key)) // the listed message may not be its last
 	return err == nil && c.judge(ours, theirs), err
 }
 

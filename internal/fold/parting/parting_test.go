@@ -263,7 +263,7 @@ func (l *sparseLog) EntryFrom(_ context.Context, revision uint64) (kv.Entry, err
 func TestAComparisonBeginsNearItsMarkBehindABusyKey(t *testing.T) {
 	for _, mark := range []uint64{0, 1, 500, 501, 800, 99_999} {
 		origin := new(sparseLog)
-		found, err := (&comparison{Pair: Pair{Origin: origin}}).lateMessage(t.Context(), mark)
+		found, err := lateMessage(t.Context(), origin, mark, nearEnough)
 		at, best := found.Version.Seq(), min(mark, 500)
 		if err != nil || at > best || at+nearEnough < best || (at == 0) != (mark == 0) || origin.reads > 16 {
 			t.Errorf("for the mark %d, %d reads find revision %d: %v", mark, origin.reads, at, err)
@@ -287,6 +287,53 @@ func TestAStrictNodeIsNotReadyWhileItsFirstComparisonFails(t *testing.T) {
 			if s := node.State(); s.Awaited != c.awaited || s.Unchecked == "" {
 				t.Errorf("after another %v, the state is %+v", c.after, s)
 			}
+		}
+	})
+}
+
+func TestAWaitAfterManyWritesListsNothing(t *testing.T) {
+	for _, lost := range []bool{false, true} {
+		inWorld(t, func(t *testing.T, w *world) {
+			node := w.start("", 0)
+			w.write(3 * mostListed)
+			if lost {
+				w.cut()
+			}
+			w.origin.read = 0
+			s := node.Ask(t.Context())
+			if (s.Parted != "") != lost || !lost && (w.origin.read > 0 || s.Through != uint64(w.written)) {
+				t.Errorf("with a loss: %v, the wait has listed %d messages, and gives %+v", lost, w.origin.read, s)
+			}
+		})
+	}
+}
+
+func TestAWaitAfterManyWritesFindsALossBehindAnOverwrittenMessage(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		node := w.start("", 0)
+		w.write(3 * mostListed)
+		last := len(w.origin.messages)
+		w.cut()
+		w.origin.messages[last-1] = w.origin.messages[last] // the origin no longer has that revision
+		routine(node)
+		if before, after := node.State(), node.Ask(t.Context()); before.Parted != "" || after.Parted == "" {
+			t.Errorf("the state is %+v before the wait, and %+v after it; want a difference only then", before, after)
+		}
+	})
+}
+
+func TestAComparisonOfTheNewestMessagesLeavesTheOthersToAWait(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		node := w.start("", 0)
+		synctest.Wait()
+		want := node.State().Compared
+		w.write(50)
+		routine(node)
+		w.write(20)
+		node.Routine(1, 0) // a reason for a comparison from where the routine check has ended
+		time.Sleep(time.Minute)
+		if s := node.State(); s.Through != uint64(w.written) || s.Compared != want {
+			t.Errorf("the state is %+v, want it through %d and compared up to %d", s, w.written, want)
 		}
 	})
 }

@@ -17,7 +17,7 @@ import (
 //   - It has opened a watch, so it may have been away when the origin lost messages.
 //   - The mirror has been without its origin for a while.
 //   - The routine check has found the mirror ahead, or another message at the origin before a pause in the writes.
-//   - A wait has asked. It asks one node of each mirror.
+//   - A wait has asked. It asks one node of each mirror. After many writes, that node checks only the pauses.
 //
 // A fold reads the mirror's state only every 10 s, so it can miss a short outage. That is what the pauses are for: no
 // message is written while the origin is down, so the mirror's last lost message comes before a pause.
@@ -74,6 +74,13 @@ type reasons struct {
 type pause struct {
 	after  kv.Sample
 	length time.Duration
+}
+
+// keepLongest adds a pause, and keeps the mostPauses longest.
+func keepLongest(all []pause, p pause) []pause {
+	all = append(all, p)
+	slices.SortFunc(all, func(a, b pause) int { return cmp.Compare(b.length, a.length) })
+	return all[:min(len(all), mostPauses)]
 }
 
 // Owner is embedded by a fold. It lets [Of] find the tracker, without a method that users would see.
@@ -135,9 +142,7 @@ func (t *Tracker) Received(updates []kv.Update) {
 		now := kv.Sample{Revision: updates[i].Version.Seq(), UnixNano: updates[i].UnixNano}
 		length := time.Duration(now.UnixNano - t.last.UnixNano).Abs() // a machine may come back with another clock
 		if t.last.Revision != 0 && length >= leastPause {
-			all := append(t.reasons.pauses, pause{t.last, length})
-			slices.SortFunc(all, func(a, b pause) int { return cmp.Compare(b.length, a.length) })
-			t.reasons.pauses = all[:min(len(all), mostPauses)]
+			t.reasons.pauses = keepLongest(t.reasons.pauses, pause{t.last, length})
 		}
 		t.last = now
 	}
@@ -175,13 +180,13 @@ func (t *Tracker) Ask(ctx context.Context) *State {
 	}
 }
 
-// take returns the reasons, and forgets them. It leaves the pauses until the routine check is due.
+// take returns the reasons, and forgets them. It leaves the pauses until the routine check is due, or a wait asks.
 func (t *Tracker) take() (_ reasons, info kv.LogInfo, received uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	r := t.reasons
 	t.reasons = reasons{}
-	if !r.routine {
+	if !r.routine && len(r.asked) == 0 {
 		t.reasons.pauses, r.pauses = r.pauses, nil
 	}
 	return r, t.info, t.last.Revision

@@ -3,11 +3,14 @@ package setup
 import (
 	"context"
 	"fmt"
+	"iter"
+	"strings"
 
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/fold/parting"
 	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/natskv"
 )
 
 // pair returns the mirror b, whose settings are c, with the bucket that takes its writes. In a chain of mirrors, any of
@@ -15,6 +18,7 @@ import (
 func (b *Bucket) pair(ctx context.Context, c *config) (_ parting.Pair, root *Bucket, err error) {
 	p := parting.Pair{Remedy: b.partedHint(c)}
 	root = b
+	copied := copiedKeys(c.Mirror)
 	for links := 0; c.Mirror != nil; links++ {
 		if links == longestChain {
 			return p, root, errLongChain
@@ -29,8 +33,40 @@ func (b *Bucket) pair(ctx context.Context, c *config) (_ parting.Pair, root *Buc
 		p.Partial = p.Partial || c.Mirror != nil && (c.MaxAge > 0 || discardsOld(c)) // it may evict before it is copied
 	}
 	both, err := b.bindCopies(ctx, root)
-	p.Mirror, p.Origin = both.mirror, both.origin
+	p.Mirror, p.Origin = both.mirror, filtered{both.origin, copied}
 	return p, root, err
+}
+
+// filtered is an origin whose listings leave out the keys that its mirror does not copy.
+type filtered struct {
+	*natskv.Bucket
+	scope kv.Scope
+}
+
+func (f filtered) VersionsAfter(ctx context.Context, revision uint64) iter.Seq2[kv.KeyVersion, error] {
+	return f.VersionsIn(ctx, f.scope, revision)
+}
+
+// copiedKeys returns a scope that has all keys which a mirror copies. It ends each filter at its first wildcard.
+func copiedKeys(m *jetstream.StreamSource) kv.Scope {
+	filters := []string{m.FilterSubject}
+	if len(m.SubjectTransforms) > 0 {
+		filters = nil
+	}
+	for _, t := range m.SubjectTransforms {
+		filters = append(filters, t.Source)
+	}
+	var prefixes []string
+	for _, filter := range filters {
+		tokens := strings.SplitN(filter, ".", 3) // $KV, the bucket and the key
+		if len(tokens) < 3 || tokens[0] != "$KV" {
+			return kv.AllKeys()
+		}
+		prefix, _, _ := strings.Cut(strings.ReplaceAll(tokens[2], ">", "*"), "*")
+		prefixes = append(prefixes, prefix)
+	}
+	scope, _ := kv.Prefixes(prefixes...) // after an error it is all keys
+	return scope
 }
 
 func copiesAPart(m *jetstream.StreamSource) bool {

@@ -8,6 +8,7 @@ import (
 	"net"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -178,6 +179,16 @@ func (s *socket) SetDeadline(t time.Time) error {
 		}
 	}
 	return s.Conn.SetDeadline(t)
+}
+
+// Write hides a reset during the handshake. A server that refuses a certificate sends an alert and closes the socket,
+// and only the read that follows can return that alert.
+func (s *socket) Write(p []byte) (int, error) {
+	n, err := s.Conn.Write(p)
+	if err != nil && !s.shaken && (errors.Is(err, syscall.EPIPE) || errors.Is(err, syscall.ECONNRESET)) {
+		return len(p), nil
+	}
+	return n, err
 }
 
 func (s *socket) Read(p []byte) (int, error) {

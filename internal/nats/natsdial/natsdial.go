@@ -61,7 +61,7 @@ type dialer struct {
 	custom            nats.CustomDialer
 	tcp               net.Dialer
 	greeting, silence time.Duration
-	slow              *sync.Map // addresses whose last greeting or upload timed out
+	slow              *sync.Map // addresses that timed out the last time; true if the server had greeted
 }
 
 // SkipTLSHandshake forwards the optional method of nats.CustomDialer.
@@ -81,7 +81,7 @@ func (d *dialer) Dial(network, address string) (net.Conn, error) {
 	raw, err := inner.Dial(network, address)
 	if err != nil {
 		if os.IsTimeout(err) {
-			d.slow.Store(address, true)
+			d.slow.Store(address, false)
 		}
 		return nil, err
 	}
@@ -90,6 +90,14 @@ func (d *dialer) Dial(network, address string) (net.Conn, error) {
 	defer c.mu.Unlock()
 	c.timer = time.AfterFunc(0, c.check)
 	return c, nil
+}
+
+// forgetSilentAddresses is called when a server greets. The link is then fast enough, so the addresses that did not
+// answer are down or unreachable, and need no longer limit.
+func (d *dialer) forgetSilentAddresses() {
+	for address := range d.slow.Range {
+		d.slow.CompareAndDelete(address, false)
+	}
 }
 
 // conn closes itself when nothing arrives for its limit.
@@ -124,7 +132,7 @@ func (c *conn) check() {
 	default:
 		c.silent = fmt.Errorf("server %s sent nothing for %v: %w", c.address, c.limit, os.ErrDeadlineExceeded)
 		if !c.greeted || c.upload >= shortUpload {
-			c.dialer.slow.Store(c.address, true)
+			c.dialer.slow.Store(c.address, c.greeted)
 		}
 		defer func() { _ = c.Conn.Close() }() // Read and Write report c.silent
 	}
@@ -135,6 +143,9 @@ func (c *conn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	if n > 0 {
 		c.mu.Lock()
+		if !c.greeted {
+			c.dialer.forgetSilentAddresses()
+		}
 		now := time.Now()
 		if now.Sub(c.lastRead) > c.dialer.silence/12 && !c.closed { // so that check does not wake an idle process
 			c.timer.Reset(c.dialer.silence * 2 / 3)

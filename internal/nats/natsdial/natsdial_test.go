@@ -5,6 +5,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -62,5 +63,49 @@ func TestSilentServersAreLeft(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// addresses is a dialer at which only "up" greets.
+type addresses struct{}
+
+func (addresses) Dial(network, address string) (net.Conn, error) {
+	return pipe(func(c net.Conn) {
+		if address == "up" {
+			_, _ = c.Write([]byte{0})
+		}
+	}).Dial(network, address)
+}
+
+func TestASilentAddressGetsNoMoreTimeOnceAnotherHasGreeted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := nats.GetDefaultOptions()
+		o.CustomDialer = addresses{}
+		if err := Option(0, 0)(&o); err != nil {
+			t.Fatal(err)
+		}
+		began := time.Now()
+		for _, address := range []string{"silent", "up", "silent"} {
+			c, _ := o.CustomDialer.Dial("tcp", address) // a pipe does not fail
+			_, _ = c.Read(make([]byte, 1))
+			_ = c.Close()
+		}
+		if took := time.Since(began); took != 2*defaultGreeting {
+			t.Errorf("the three attempts take %v of virtual time, want %v", took, 2*defaultGreeting)
+		}
+	})
+}
+
+// brokenPipe is a socket that its peer has closed.
+type brokenPipe struct{ net.Conn }
+
+func (brokenPipe) Write([]byte) (int, error) { return 0, &net.OpError{Op: "write", Err: syscall.EPIPE} }
+
+func TestABrokenPipeLeavesTheErrorOfAHandshakeToItsRead(t *testing.T) {
+	for _, shaken := range []bool{false, true} {
+		s := &socket{Conn: brokenPipe{}, shaken: shaken}
+		if _, err := s.Write([]byte("CONNECT")); (err != nil) != shaken {
+			t.Errorf("with the handshake over: %v, Write returns %v; want an error only then", shaken, err)
+		}
 	}
 }

@@ -125,21 +125,10 @@ func (b *Bucket) String() string {
 	return fmt.Sprintf("bucket %q", b.name)
 }
 
-// update changes some settings, by their names in JSON. It sends the others back as they came, to preserve those that this
-// client does not know. It returns once the replicas have the bucket's contents.
+// update changes some settings, by their names in JSON. It returns once the replicas have the bucket's contents.
 func (b *Bucket) update(ctx context.Context, changes map[string]any) error {
-	var reply struct{ Config map[string]json.RawMessage }
-	if err := b.request(ctx, "STREAM.INFO."+b.stream, nil, &reply); err != nil {
-		return err
-	}
-	config := map[string]any{}
-	for name, value := range reply.Config {
-		config[name] = value
-	}
-	for name, value := range changes {
-		config[name] = value
-	}
-	if err := b.request(ctx, "STREAM.UPDATE."+b.stream, config, nil); err != nil {
+	api := side.API{Request: b.request, HasCode: hasCode}
+	if err := api.UpdateStream(ctx, b.stream, changes); err != nil {
 		return err
 	}
 	return b.await(ctx, "the replicas to catch up", replicated)

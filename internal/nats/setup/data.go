@@ -164,6 +164,11 @@ func (b *Bucket) featureFindings(info *jetstream.StreamInfo) (all []Finding) {
 	if before(b.serverVersion(info), 12, 0) {
 		return all
 	}
+	if c.AllowAtomicPublish && c.RePublish != nil {
+		hint := "if a stream stores " + c.RePublish.Destination + ", set allow_atomic on it, or it drops those writes"
+		const text = "republishes batches and fenced writes with their headers"
+		all = append(all, b.finding(Note, "republish", hint, text))
+	}
 	if !c.AllowAtomicPublish {
 		note("batches", "to allow batches", "--batches", "allows no batches, fences or elections")
 	}

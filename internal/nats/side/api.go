@@ -1,10 +1,12 @@
 package side
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -101,23 +103,60 @@ func (s *Set) message(ctx context.Context, stream string, which map[string]any) 
 	return reply.Message, nil
 }
 
-// update changes some settings of a stream, by their names in JSON. It sends the others back as they came, to preserve
-// those that this client does not know.
-func (s *Set) update(ctx context.Context, stream string, changes map[string]any) error {
-	var reply struct {
-		Config map[string]json.RawMessage `json:"config"`
+// The codes with which a server refuses an update while an earlier one is being carried out.
+const codeMoving, codeReconfiguring jetstream.ErrorCode = 10124, 10226
+
+// API sends requests to the JetStream API as Set.request does, and tells the code of a refusal.
+type API struct {
+	Request func(ctx context.Context, subject string, body, out any) error
+	HasCode func(error, jetstream.ErrorCode) bool
+}
+
+// UpdateStream changes some settings of a stream, by their names in JSON. It sends the others back as they came, to
+// preserve those that this client does not know. It waits for an earlier move to end, and for its own.
+func (api API) UpdateStream(ctx context.Context, stream string, changes map[string]any) error {
+	var info struct {
+		Config  map[string]any
+		Cluster struct{ Desired any } // since nats-server 2.15, a move shows only here at first
 	}
-	if err := s.request(ctx, "STREAM.INFO."+stream, nil, &reply); err != nil {
+	read := func() error {
+		var raw json.RawMessage
+		if err := api.Request(ctx, "STREAM.INFO."+stream, nil, &raw); err != nil {
+			return err
+		}
+		info.Config, info.Cluster.Desired = map[string]any{}, nil
+		d := json.NewDecoder(bytes.NewReader(raw))
+		d.UseNumber()
+		return d.Decode(&info)
+	}
+	if err := read(); err != nil {
 		return err
 	}
-	config := map[string]any{}
-	for name, value := range reply.Config {
-		config[name] = value
+	maps.Copy(info.Config, changes)
+	for tries := 0; ; tries++ {
+		err := api.Request(ctx, "STREAM.UPDATE."+stream, info.Config, nil)
+		if err == nil {
+			break
+		}
+		busy := api.HasCode(err, codeMoving) || api.HasCode(err, codeReconfiguring)
+		if !busy || backoff.Sleep(ctx, backoff.Double(settlePause, tries, time.Second)) != nil {
+			return err
+		}
 	}
-	for name, value := range changes {
-		config[name] = value
+	_, moves := changes["placement"]
+	for tries := 0; moves && (read() != nil || info.Cluster.Desired != nil); tries++ {
+		if err := backoff.Sleep(ctx, backoff.Double(settlePause, tries, time.Second)); err != nil {
+			return fmt.Errorf("wait for stream %s to move: %w", stream, err)
+		}
 	}
-	return s.request(ctx, "STREAM.UPDATE."+stream, config, nil)
+	return nil
+}
+
+// update is UpdateStream with a time limit.
+func (s *Set) update(ctx context.Context, stream string, changes map[string]any) error {
+	ctx, cancel := context.WithTimeout(ctx, settleTimeout+requestTimeout)
+	defer cancel()
+	return API{s.request, hasCode}.UpdateStream(ctx, stream, changes)
 }
 
 // await reads a stream's information until done accepts it, for at most the given time. It reports whether done did.

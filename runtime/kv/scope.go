@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"unicode/utf8"
 )
 
 // Scope selects the keys to watch or list: the whole bucket (the zero value) or a set of prefixes. A prefix need not
@@ -47,7 +48,8 @@ func checkPrefix(p string) error {
 	}
 	for i := range len(p) {
 		if !isKeyByte(p[i]) {
-			return &KeyError{Key: p, Detail: fmt.Sprintf("%q is not allowed in a key, so this prefix matches nothing", p[i])}
+			detail := fmt.Sprintf("%q is not allowed in a key, so this prefix matches nothing", runeAt(p, i))
+			return &KeyError{Key: p, Detail: detail}
 		}
 		if p[i] == '.' && i > 0 && p[i-1] == '.' {
 			return &KeyError{Key: p, Detail: `a key can't contain "..", so this prefix matches nothing`}
@@ -144,7 +146,8 @@ func ValidKey(key string) error {
 	}
 	for i := range len(key) {
 		if !isKeyByte(key[i]) {
-			return &KeyError{Key: key, Detail: fmt.Sprintf("%q is not allowed in a key; allowed: A-Z a-z 0-9 - _ / = .", key[i])}
+			detail := fmt.Sprintf("%q is not allowed in a key; allowed: A-Z a-z 0-9 - _ / = .", runeAt(key, i))
+			return &KeyError{Key: key, Detail: detail}
 		}
 		if key[i] == '.' && key[i-1] == '.' {
 			return &KeyError{Key: key, Detail: `a key can't contain ".."`}
@@ -162,6 +165,11 @@ func WritableKey(key string) error {
 		return &KeyError{Key: key, Detail: fmt.Sprintf("keys that begin with the token %q are reserved for fold", reservedToken)}
 	}
 	return nil
+}
+
+func runeAt(s string, i int) rune {
+	r, _ := utf8.DecodeRuneInString(s[i:])
+	return r
 }
 
 func isKeyByte(c byte) bool {

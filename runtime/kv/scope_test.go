@@ -271,3 +271,12 @@ func FuzzScope(f *testing.F) {
 		}
 	})
 }
+
+func TestAnErrorNamesTheWholeCharacter(t *testing.T) {
+	_, inPrefix := Prefixes("bjørn.")
+	for _, err := range []error{ValidKey("bjørn"), inPrefix} {
+		if err == nil || !strings.Contains(err.Error(), "'ø' is not allowed") {
+			t.Errorf("got %v, want an error that names ø", err)
+		}
+	}
+}

@@ -81,8 +81,11 @@ func (c columns) mayBeMap(field string) bool {
 		return !digitWord.MatchString(name) && strings.ContainsFunc(name, func(r rune) bool { return r == '-' || r == ' ' || unicode.IsDigit(r) }) ||
 			codeWord.MatchString(name)
 	}
-	return kinds&(kinds-1) == 0 && (isPlural(field) || every(c.names, unusual) || c.holdsRecords() || len(c.names) > 1 && c.vary() ||
-		len(c.names) == 1 && kinds&(kindObject|kindArray) != 0 && !isPlural(snake(c.names[0])))
+	if kinds&(kinds-1) != 0 { // as with the variations of flags, each of which has its own type
+		return isPlural(field) && len(c.names) > 1 && c.vary()
+	}
+	return isPlural(field) || every(c.names, unusual) || c.holdsRecords() || len(c.names) > 1 && c.vary() ||
+		len(c.names) == 1 && kinds&(kindObject|kindArray) != 0 && !isPlural(snake(c.names[0]))
 }
 
 // vary reports whether most names are in few objects, and none is in nearly all.

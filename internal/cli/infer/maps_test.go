@@ -47,6 +47,16 @@ func TestDoubtAboutMaps(t *testing.T) {
 	}
 }
 
+func TestDoubtAboutAMapWhoseValuesDifferInKind(t *testing.T) {
+	r := parseFixture("b", `flag.a {"variations":{"on":true,"off":false},"default":"on"}
+flag.b {"variations":{"light":"white","dark":"black"},"default":"dark"}
+flag.c {"variations":{"low":10,"high":100},"default":"low"}
+`).infer(t)
+	if notes := strings.Join(r.Notes, "\n"); !strings.Contains(notes, "Variations may be the keys of a map") {
+		t.Errorf("the notes are %q, want one on the variations", notes)
+	}
+}
+
 // Whatever the sample repeats, a later member with a variable's name is read, and is not rejected.
 func TestVariablesAreNotMembers(t *testing.T) {
 	for _, text := range []string{

@@ -94,12 +94,14 @@ func (r *Reader) readFolder(path string) {
 	if err != nil {
 		r.unreadable(path, err)
 	}
+	isVolume := slices.ContainsFunc(entries, func(e os.DirEntry) bool { return e.Name() == "..data" }) // a ConfigMap's
 	for _, e := range entries {
 		inner := filepath.Join(path, e.Name())
 		switch {
-		case e.Name() == ".git" || e.Type().IsRegular() && holdsNoRows(e.Name()):
-		case strings.HasPrefix(e.Name(), ".") && !strings.HasPrefix(e.Name(), ".."): // a ConfigMap's files are in ..data
+		case e.Name() == ".git" || holdsNoRows(e.Name()) && isFile(inner):
+		case strings.HasPrefix(e.Name(), ".") && !strings.HasPrefix(e.Name(), ".."):
 			r.Skipped = append(r.Skipped, inner)
+		case isVolume && strings.HasPrefix(e.Name(), ".."): // the other entries are links into these
 		default:
 			r.walk(inner, false)
 		}
@@ -108,6 +110,12 @@ func (r *Reader) readFolder(path string) {
 		r.files++
 		r.Empty = append(r.Empty, path)
 	}
+}
+
+// isFile follows links, which are all that a folder from a ConfigMap has.
+func isFile(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.Mode().IsRegular()
 }
 
 func (r *Reader) readFile(path string) {

@@ -276,3 +276,21 @@ func TestDiff(t *testing.T) {
 		t.Error(got)
 	}
 }
+
+func TestAFolderFromAConfigMapReadsLikeThePlainOne(t *testing.T) {
+	t.Chdir(t.TempDir())
+	err := errors.Join(os.MkdirAll("rows/..2026_01_01", 0o700), os.Symlink("..2026_01_01", "rows/..data"))
+	for _, name := range []string{"README.md", "notes.txt", "a.yaml"} {
+		err = errors.Join(err, os.WriteFile("rows/..data/"+name, []byte(`{"T":{"id":"a"}}`), 0o600))
+		err = errors.Join(err, os.Symlink("..data/"+name, "rows/"+name))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	var read []string
+	r := newTables(t).reader(func(row Row) error { read = append(read, row.File); return nil })
+	r.ReadPath("rows")
+	if got, want := filepath.ToSlash(fmt.Sprint(read, r.Skipped)), "[rows/a.yaml] [rows/notes.txt]"; got != want {
+		t.Errorf("read and skipped: %s, want %s", got, want)
+	}
+}

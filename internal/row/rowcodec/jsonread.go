@@ -57,7 +57,11 @@ func (s *codecs) decodeJSON(value []byte, plain bool, dst proto.Message) error {
 	if a.out != nil {
 		value = append(a.out, value[a.copied:]...)
 	}
-	if err := lenient.Unmarshal(value, dst); err != nil || a.unknown == nil || s.unknownLog == nil {
+	err = lenient.Unmarshal(value, dst)
+	if err != nil && a.unlinked {
+		return fmt.Errorf("%w; to read an Any from JSON, the program must import the Go package of its type", err)
+	}
+	if err != nil || a.unknown == nil || s.unknownLog == nil {
 		return err
 	}
 	if log := s.unknownLog.Swap(nil); log != nil {
@@ -73,9 +77,11 @@ type adapter struct {
 	tokens  *jsontext.Decoder
 	in, out []byte
 	copied  int // bytes of in
-	plain   bool
-	unknown *string // the first name that the schema lacks
-	err     error
+	// unlinked is true if the program lacks the type of an Any.
+	unlinked bool
+	plain    bool
+	unknown  *string // the first name that the schema lacks
+	err      error
 }
 
 func newAdapter(text []byte, plain bool) *adapter {
@@ -169,6 +175,7 @@ func (a *adapter) packed() {
 			if mt, err := protoregistry.GlobalTypes.FindMessageByURL(unquote(url)); err == nil {
 				md = mt.Descriptor()
 			}
+			a.unlinked = a.unlinked || md == nil
 			ahead.err = io.EOF // stop here
 		}
 	})

@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"slices"
 	"sync/atomic"
-	"time"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 	"github.com/typedfold/fold/internal/capability"
 	"github.com/typedfold/fold/internal/fold/badrow"
 	"github.com/typedfold/fold/internal/fold/follower"
+	"github.com/typedfold/fold/internal/fold/start"
 	"github.com/typedfold/fold/internal/projection"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
@@ -35,16 +35,22 @@ type recovery struct {
 func (b *Builder) startRecovering(ctx context.Context) (*Fold, error) {
 	record := badrow.BeginStart(b.store.Info().Path)
 	b.recovery = recovery{enabled: true, plan: record.Before.Plan(), ahead: map[string]uint64{}}
-	if b.recovery.plan.GuardApply && follower.Answers(ctx, b.bucket) == nil {
-		b.reachLog(ctx, badrow.StartLimit)
+	if b.recovery.plan.Guard && badrow.Answers(ctx, b.bucket) == nil {
+		b.reachLog(ctx)
 	}
 	f, err := b.start(ctx)
 	if err != nil {
-		record.End(record.Before)
+		record.End(record.Before.Dying(false))
+		if cause := ctx.Err(); cause != nil && !errors.Is(err, cause) { // see followContext
+			err = fmt.Errorf("%w: %w", cause, err)
+		}
 		return nil, err
 	}
 	_ = f.OnClose(func() { record.End(record.Before.Closing(f.follower.Status().Hydrated)) }) // nobody else has f yet
 	if err := b.recovery.catchUp(ctx, f); err != nil {
+		if !f.follower.Status().Hydrated {
+			record.End(record.Before.Dying(false))
+		}
 		return nil, errors.Join(fmt.Errorf("start fold of bucket %q: %w", b.name, err), f.Close())
 	}
 	b.recovery = recovery{}
@@ -59,15 +65,15 @@ func (b *Builder) startRecovering(ctx context.Context) (*Fold, error) {
 	return f, nil
 }
 
-// reachLog reports whether the store has rows to correct, and NATS answers within patience.
-func (b *Builder) reachLog(ctx context.Context, patience time.Duration) bool {
+// reachLog reports whether the store has rows to correct, and NATS answers in time.
+func (b *Builder) reachLog(ctx context.Context) bool {
 	if b.recovery.log != nil || b.store.Cursor().IsNone() {
 		return b.recovery.log != nil
 	}
 	if lazy, ok := b.bucket.(capability.Lazy); ok { // the question must not create a bucket that was lost
 		lazy.MustExist()
 	}
-	if info, ok := badrow.Reach(ctx, b.bucket, patience); ok {
+	if info, ok := badrow.Reach(ctx, b.bucket); ok {
 		b.recovery.log = &info
 	}
 	return b.recovery.log != nil
@@ -84,13 +90,13 @@ func (b *Builder) runLoad(ctx context.Context, t *table, timer *follower.CallTim
 		return fmt.Errorf("load table %s: %w", t.Name, err)
 	}
 	defer func() { _ = snap.Close() }()
-	if b.recovery.plan.GuardLoad && b.recovery.log != nil {
+	if b.recovery.plan.Guard && b.recovery.log != nil {
 		if ops, err := b.corrections(ctx, t, snap, b.recovery.ahead); err == nil {
 			return t.callLoad(ctx, projection.Overlay(snap, ops), timer)
 		}
 	}
 	failure := t.callLoad(ctx, snap, timer)
-	if failure == nil || !b.recovery.enabled || errors.Is(failure, store.ErrCorrupt) || !b.reachLog(ctx, badrow.StartLimit) {
+	if failure == nil || !b.recovery.enabled || errors.Is(failure, store.ErrCorrupt) || !b.reachLog(ctx) {
 		return failure
 	}
 	ops, err := b.corrections(ctx, t, snap, b.recovery.ahead)
@@ -213,9 +219,8 @@ func (r *recovery) catchUp(ctx context.Context, f *Fold) error {
 	if !needed && (!r.plan.CatchUp && r.log == nil || !f.follower.Status().Resumed) {
 		return nil
 	}
-	f.waitedAtStart = true
-	wait := follower.StartWait{Needed: needed, Audit: r.plan.Audit}
-	if err := f.catchUpAtStart(ctx, wait); errors.Is(err, follower.ErrSlowCall) {
+	wait := follower.StartWait{Wait: start.Wait{Needed: needed}, Audit: r.plan.Audit}
+	if err := f.catchUpAtStart(ctx, wait); errors.Is(err, start.ErrSlowCall) {
 		go recovery{ahead: r.ahead}.checkAheadLater(context.WithoutCancel(ctx), f)
 		return nil
 	}

@@ -234,7 +234,7 @@ func (b *Builder) open(ctx context.Context) (*Fold, error) {
 	f := &Fold{store: b.store, bucket: b.name, source: b.bucket, o: b.o}
 	f.sink = newTableSink(b.tables, b.store, b.o.Events)
 	b.sink = f.sink
-	f.sink.attempt.omitFirst = b.recovery.plan.GuardApply && b.recovery.log != nil
+	f.sink.attempt.omitFirst = b.recovery.plan.Guard && b.recovery.log != nil
 	f.sink.log = b.o.Logger.With("bucket", f.bucket)
 	f.sink.timers = follower.NewWatchdog(cmp.Or(b.o.StuckAfter, DefaultStuckAfter), f.sink.log)
 	return f, b.prepare(ctx, f)

@@ -16,7 +16,8 @@ import (
 // This file finds the stored rows that the functions of Follow can go without, because the bucket has changed them.
 // A start needs that if a function fails on a stored row, or if earlier starts have died.
 
-// errOutdated is the reason of the rejection of a stored row that the start has gone on without.
+// errOutdated is the reason of the rejection of a stored row that the start has gone on without. Stores hold its
+// text, and later starts compare it, so it must not change.
 var errOutdated = errors.New("a start has failed on the stored rows, so this one waits for its newer value")
 
 // isOutdated implements migrate.Judge.Outdated.
@@ -70,7 +71,7 @@ func (s *followStart) askBucket(ctx context.Context, rows []migrate.Offered, tri
 	s.k.timers.Worker.Stop() // a slow server is no stuck hook
 	defer s.startTimer()
 	s.window, s.unanswered = nil, true
-	if !s.b.recovery.enabled || !s.b.reachLog(ctx, badrow.StartLimit) {
+	if !s.b.recovery.enabled || !s.b.reachLog(ctx) {
 		return nil
 	}
 	newer := newerValues{s: s, tries: tries}

@@ -205,7 +205,7 @@ func (b *ProjectionBuilder) open(ctx context.Context, in *Builder) (*Fold, error
 	if err := projection.MarkIncomplete(ctx, in.store, in.name, b.tableNames(), former); err != nil {
 		return nil, err
 	}
-	if err := b.noteRefolds(ctx, in); err != nil {
+	if err := b.noteRefolds(ctx, in, former); err != nil {
 		return nil, err
 	}
 	if err := b.hideEarlierReasons(ctx, in.store); err != nil {
@@ -377,7 +377,7 @@ func skippedReason(rejection []byte) (string, bool) {
 }
 
 // noteRefolds records the schema changes that call for a rebuild. It must precede the migration of the store.
-func (b *ProjectionBuilder) noteRefolds(ctx context.Context, in *Builder) error {
+func (b *ProjectionBuilder) noteRefolds(ctx context.Context, in *Builder, former map[string]string) error {
 	labels, err := layout.ReadLabels(in.store)
 	if err != nil || labels.Bucket != in.name { // the store is new, or checkStore refuses it
 		return err
@@ -386,7 +386,7 @@ func (b *ProjectionBuilder) noteRefolds(ctx context.Context, in *Builder) error 
 	if err != nil {
 		return err
 	}
-	return b.release.NoteRefolds(ctx, in.store, refolds)
+	return b.release.NoteRefolds(ctx, in.store, refolds, former)
 }
 
 // MaxReplayKeys is the most keys that a ReplayReport lists.

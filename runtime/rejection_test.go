@@ -147,3 +147,14 @@ func FuzzParseRejection(f *testing.F) {
 		}
 	})
 }
+
+func TestTheStoredTextsOfRejectionsStayTheSame(t *testing.T) {
+	for err, want := range map[error]string{
+		errReplaced: "the Apply hook failed, and the bucket has replaced or removed this value since",
+		errOutdated: "a start has failed on the stored rows, so this one waits for its newer value",
+	} {
+		if err.Error() != want {
+			t.Errorf("got %q, want %q, which existing stores hold", err, want)
+		}
+	}
+}

@@ -10,13 +10,15 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/fold/follower"
+	"github.com/typedfold/fold/internal/fold/settle"
 	"github.com/typedfold/fold/internal/store/layout"
+	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// renderGrace is how long a restarted node holds up waits for the functions of Render that its last process ran. Its
-// proxy still has the old config then. After that time, the program is taken to have dropped them.
+// renderGrace is how long a node holds up waits for a function of Render that has ended, or that its last process ran.
+// Its proxy still has the old config then. After that time, the program is taken to have dropped the function.
 const renderGrace = time.Minute
 
 // renderers has a fold's running calls of Render.
@@ -29,6 +31,7 @@ type renderers struct {
 	// path is that of layout.RenderFile, or "". If anything about the file fails, the next start awaits no function.
 	path           string
 	saved, awaited int
+	ended          int           // counts the functions that have ended
 	progressed     chan struct{} // closed at the next update; nil while nobody waits
 }
 
@@ -44,15 +47,25 @@ func (f *Fold) expectRenderers() {
 		return
 	}
 	s.saved, s.awaited = s.ranBefore, s.ranBefore
-	grace := time.AfterFunc(renderGrace, func() {
-		s.update(func() {
-			if s.awaited > 0 {
-				s.awaited = 0
-				s.save()
-			}
-		})
+	go func() { // a first load has no time limit, and Render is called after it
+		loaded := func(s *follower.Status) (bool, error) { return s.Resumed || s.Hydrated, nil }
+		if f.follower.WaitFor(f.running, 0, loaded) == nil {
+			s.endGrace(f.running, 0)
+		}
+	}()
+}
+
+// endGrace stops awaiting functions after renderGrace, unless the fold stops or one more function ends before.
+func (s *renderers) endGrace(running context.Context, ended int) {
+	if backoff.Sleep(running, renderGrace) != nil {
+		return
+	}
+	s.update(func() {
+		if s.awaited > 0 && s.ended == ended {
+			s.awaited = 0
+			s.save()
+		}
 	})
-	context.AfterFunc(f.running, func() { grace.Stop() })
 }
 
 func (s *renderers) save() {
@@ -86,7 +99,11 @@ func (s *renderers) add(r *renderer) {
 }
 
 func (s *renderers) remove(r *renderer) {
-	s.update(func() { s.all = slices.DeleteFunc(s.all, func(other *renderer) bool { return other == r }) })
+	s.update(func() {
+		s.awaited, s.ended = max(s.awaited, len(s.all)), s.ended+1
+		s.all = slices.DeleteFunc(s.all, func(other *renderer) bool { return other == r })
+		go s.endGrace(r.fold.running, s.ended)
+	})
 }
 
 // wake tells each renderer of a commit that has changed one of its tables. It does not wait.
@@ -99,6 +116,9 @@ func (s *renderers) wake(batches []*follower.Batch) {
 		}
 		before := r.fold.follower.Status() // it does not have this commit yet
 		r.calls = r.calls.Changed(before.Position())
+		if slices.ContainsFunc(batches, (*follower.Batch).Corrects) { // no earlier snapshot has those old revisions
+			r.calls = settle.RenderCalls{}
+		}
 		select {
 		case r.changed <- struct{}{}:
 		default:
@@ -110,7 +130,7 @@ func (s *renderers) wake(batches []*follower.Batch) {
 type Rendered struct {
 	// Serving is ServingYes, ServingBehind or ServingFailed.
 	Serving protocol.Serving
-	// Awaited is true if a function of the last process has not been started. Err is that of one that has failed.
+	// Awaited is true if a function has ended, or has not been started again. Err is that of one that has failed.
 	Awaited bool
 	Err     error
 	// Progressed is closed when the result may have changed.

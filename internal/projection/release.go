@@ -63,10 +63,15 @@ func (v *verdict) add(f Fitness, format string, args ...any) {
 }
 
 // NoteRefolds records in s what its migration would hide. refolds has the stored codec of each table that needs a refold.
-func (r *Release) NoteRefolds(ctx context.Context, s store.Store, refolds map[string]string) error {
+// former has the stored names of renamed tables.
+func (r *Release) NoteRefolds(ctx context.Context, s store.Store, refolds, former map[string]string) error {
 	o, err := r.originOf(ctx, s)
 	if err != nil {
 		return err
+	}
+	for name, was := range former {
+		renameKey(o.Rules, was, name)
+		renameKey(o.Codecs, was, name)
 	}
 	for _, table := range slices.Sorted(maps.Keys(refolds)) {
 		o.Doubt = "the schema of table " + table + " has changed"
@@ -74,10 +79,17 @@ func (r *Release) NoteRefolds(ctx context.Context, s store.Store, refolds map[st
 			o.addCodec(table, refolds[table])
 		}
 	}
-	if o.Doubt == "" {
+	if o.Doubt == "" && len(former) == 0 {
 		return nil
 	}
 	return o.save(ctx, s)
+}
+
+func renameKey[V any](m map[string]V, from, to string) {
+	if v, ok := m[from]; ok {
+		m[to] = v
+		delete(m, from)
+	}
 }
 
 // judge returns the origin of the rows in a migrated store, and their verdict. It tries the rows whose keys are under a prefix.

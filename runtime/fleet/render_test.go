@@ -130,3 +130,18 @@ func TestMinNodes(t *testing.T) {
 		testkit.Must(w.t, <-passed)
 	})
 }
+
+func TestAFunctionThatHasEndedConfirmsNoChange(t *testing.T) {
+	inVirtualWorld(t, func(w *world) {
+		n := w.node("agent", nodeConfig{})
+		ctx, stop := context.WithCancel(w.ctx)
+		err := n.Render(ctx, func(context.Context, *runtime.Snapshot) error { stop(); return nil }, ft.RouteDesc)
+		if !errors.Is(err, context.Canceled) {
+			w.t.Fatalf("Render returned %v, want the error of its context", err)
+		}
+		w.put("a", "1")
+		w.waitFor("0 applied, 1 behind")
+		sleep(w.ctx, time.Minute)
+		testkit.Value(w.waitFor("1 applied"))
+	})
+}

@@ -15,7 +15,7 @@ const (
 	reasonUnconfirmed = "unconfirmed rows"
 	reasonOtherLog    = "follows an earlier state of the bucket"
 	reasonRendering   = "its tables have the change, but Render has not finished"
-	reasonNoRender    = "has restarted, and not called Render yet"
+	reasonNoRender    = "a function of Render has ended, or has not run since a restart"
 	reasonOlder       = "runs an older release, which can't confirm keys that are being written"
 )
 

@@ -1,7 +1,6 @@
 package badrow
 
 import (
-	"context"
 	"fmt"
 	"os"
 	"strings"
@@ -9,8 +8,6 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/store/layout"
-	"github.com/typedfold/fold/internal/sys/backoff"
-	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -18,29 +15,23 @@ import (
 // row has arrived, so the next start finds the same row.
 //
 // The catch-up of an ordinary Open usually brings the correction. It does not if the row left the bucket without a
-// marker, if a hook ends the process, or if the program starts at once. So a file beside the store counts these runs,
-// and a start that follows several of them does more.
+// marker, if a hook ends the process, or if the program starts at once. So a file beside the store counts these runs.
+//
+// A run ends early if its start fails, or if it ends within 30 s without Close or before it has caught up. After every
+// third early end in a row, the next start is a careful one. All others are ordinary, because a careful start can
+// take much longer than a supervisor allows.
 
 const (
 	// early is how long after its start the end of a process counts.
 	early = 30 * time.Second
-	// inARow is how many early ends make a loop. Fewer are normal for a killed pod or a short command.
-	inARow = 3
-	// anywayEvery is how often a start waits although the last run followed the bucket. Such runs usually reach a correction by
-	// themselves. But they may die before their store is durable, or the row may have left the bucket without a marker.
-	anywayEvery = 5
-	// hideEvery is how often a start hides even a last good row, counted in deaths during a start.
-	hideEvery = 4
-
-	// StartLimit is how long a start waits for its backlog, unless a hook has failed on the stored rows. The next
-	// start goes on from where it got to. A start that guards its hooks may first wait as long for the log's state.
-	StartLimit = 5 * time.Second
+	// carefulEvery is the number of early ends before each careful start.
+	carefulEvery = 3
 )
 
 // StartHistory counts the latest runs in a row that ended early.
 type StartHistory struct {
-	// Died counts those that did not call Close, and InStart those of them whose start did not return.
-	Died, InStart int
+	// Died counts those that did not call Close, or whose start failed.
+	Died int
 	// Closed counts those that called Close before they had caught up, as a deferred call does after an error or a panic.
 	Closed int
 	// Followed is true if the last run had caught up before it died, or had applied updates after its start.
@@ -53,35 +44,24 @@ type StartPlan struct {
 	CatchUp bool
 	// Audit makes it also remove the rows that were purged without a marker.
 	Audit bool
-	// GuardApply and GuardLoad keep replaced values from these hooks, since one may have ended the process.
-	GuardApply, GuardLoad bool
-	// HideLastGood makes GuardLoad also keep back a stored row whose newer value a function of Follow rejects. Most
-	// deaths have nothing to do with such a row, and the table should go on serving it. So only some starts do that.
+	// Guard keeps replaced values from the hooks, since one may have ended the process.
+	Guard bool
+	// HideLastGood makes Guard also keep back a stored row whose newer value a function of Follow rejects. Most deaths
+	// have nothing to do with such a row, and the table should go on serving it. So only every second guard does that.
 	HideLastGood bool
 }
 
 // Plan returns how to start after these runs.
 func (h StartHistory) Plan() StartPlan {
-	switch {
-	case h.Closed > 0:
-		return StartPlan{CatchUp: h.Closed%inARow == 0}
-	case h.Died < inARow, h.Followed && h.Died%anywayEvery != 0:
+	if n := h.Died + h.Closed; n == 0 || n%carefulEvery != 0 {
 		return StartPlan{}
 	}
-	// To guard Load, the start lists the bucket, which has no time limit. One death in a start is too little evidence for that.
-	return StartPlan{
-		CatchUp: true, Audit: true, GuardApply: h.InStart >= 1, GuardLoad: h.InStart >= 2,
-		HideLastGood: h.InStart > 0 && h.InStart%hideEvery == 0,
-	}
+	guard := h.Died > 0 && !h.Followed // otherwise the hooks are known to survive the stored rows
+	return StartPlan{CatchUp: true, Audit: h.Died > 0, Guard: guard, HideLastGood: guard && h.Died%2 == 0}
 }
 
-// Starting returns the history after one more run, which dies in its start.
-func (h StartHistory) Starting() StartHistory {
-	return StartHistory{Died: h.Died + 1, InStart: h.InStart + 1}
-}
-
-// Running returns the history after one more run, which dies soon after its start.
-func (h StartHistory) Running(followed bool) StartHistory {
+// Dying returns the history after one more run, which fails or dies in its start or soon afterwards.
+func (h StartHistory) Dying(followed bool) StartHistory {
 	return StartHistory{Died: h.Died + 1, Followed: followed}
 }
 
@@ -104,6 +84,7 @@ type StartRecord struct {
 }
 
 const (
+	// fileFormat has a second number that only earlier releases use.
 	fileFormat = "died %d, in start %d, closed %d\n"
 	// followedLine follows if StartHistory.Followed is true. Earlier releases read only the first line.
 	followedLine = "followed\n"
@@ -118,11 +99,12 @@ func BeginStart(path string) *StartRecord {
 	r.path = store.SidePath(path, layout.StartingFile)
 	text, _ := os.ReadFile(r.path)
 	var h StartHistory
-	if _, err := fmt.Sscanf(string(text), fileFormat, &h.Died, &h.InStart, &h.Closed); err == nil && min(h.Died, h.InStart, h.Closed) >= 0 {
+	_, err := fmt.Sscanf(string(text), fileFormat, &h.Died, new(int), &h.Closed)
+	if err == nil && min(h.Died, h.Closed) >= 0 {
 		h.Followed = strings.HasSuffix(string(text), followedLine)
 		r.Before = h
 	}
-	r.write(r.Before.Starting())
+	r.write(r.Before.Dying(false))
 	return r
 }
 
@@ -130,7 +112,6 @@ func BeginStart(path string) *StartRecord {
 func (r *StartRecord) Started() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.write(r.Before.Running(false))
 	r.timer = time.AfterFunc(early, func() { r.End(StartHistory{}) })
 }
 
@@ -165,32 +146,10 @@ func (r *StartRecord) write(h StartHistory) {
 	case h == StartHistory{}:
 		_ = os.Remove(r.path)
 	default:
-		text := fmt.Appendf(nil, fileFormat, h.Died, h.InStart, h.Closed)
+		text := fmt.Appendf(nil, fileFormat, h.Died, 0, h.Closed)
 		if h.Followed {
 			text = append(text, followedLine...)
 		}
 		_ = os.WriteFile(r.path, text, 0o600)
-	}
-}
-
-// Reach returns the log's state, or false if the log has not answered within patience.
-func Reach(ctx context.Context, log kv.Watcher, patience time.Duration) (kv.LogInfo, bool) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
-	defer cancel()
-	answer := make(chan kv.LogInfo, 1)
-	go func() { // a call can block for as long as its connection dials, whatever its context
-		for attempt := 0; ctx.Err() == nil; attempt++ {
-			if info, err := log.Info(ctx); err == nil {
-				answer <- info
-				return
-			}
-			_ = backoff.Sleep(ctx, backoff.Double(50*time.Millisecond, attempt, time.Second))
-		}
-	}()
-	select {
-	case info := <-answer:
-		return info, true
-	case <-ctx.Done():
-		return kv.LogInfo{}, false
 	}
 }

@@ -27,11 +27,12 @@ const (
 	Mirror     = "mirror"
 	Erase      = "erase"
 	Render     = "render"
+	Store      = "store"
 )
 
 // Parts returns all of them.
 func Parts() []string {
-	return []string{Roster, Heartbeats, Permit, Export, Download, Settings, Mirror, Size, Erase, Render}
+	return []string{Roster, Heartbeats, Permit, Export, Download, Settings, Mirror, Size, Erase, Render, Store}
 }
 
 // messages returns the log messages for the start and the end of a part's failure.
@@ -53,6 +54,8 @@ func messages(part string) (failed, recovered string) {
 		return "fold: purged values are still in the node's files; retrying", "fold: erasing purged values no longer fails"
 	case Render:
 		return "fold: the function of Render failed; retrying", "fold: the function of Render no longer fails"
+	case Store:
+		return "fold: the store's files were removed", "fold: the store's files are back"
 	case Download:
 		return "fold: download of an artifact failed", "fold: downloads no longer fail"
 	}
@@ -63,6 +66,9 @@ func messages(part string) (failed, recovered string) {
 func DefaultHint(part, bucket string) string {
 	if part == Render {
 		return "what the function builds is out of date; the node calls it again after a pause, and at each change"
+	}
+	if part == Store {
+		return "restart the node while NATS is up, so that it loads a new store, and keep cleanup jobs away from it"
 	}
 	check := "run `fold bucket check " + bucket + "`"
 	if part == Export || part == Download {

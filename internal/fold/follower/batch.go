@@ -32,6 +32,9 @@ type Batch struct {
 // Injected reports whether the batch is from a repair. It then has a flush of its own.
 func (b *Batch) Injected() bool { return b.injected != nil }
 
+// Corrects reports whether the batch changes rows of revisions that the fold has passed. A sweep only lets rows expire.
+func (b *Batch) Corrects() bool { return b.injected != nil && !b.injected.sweep }
+
 // Retried reports whether the batch only repeats values that the store has; see Config.RetryRejected. It is injected too.
 func (b *Batch) Retried() bool { return b.injected != nil && b.injected.retry }
 

@@ -2,34 +2,9 @@ package follower
 
 import (
 	"context"
-	"time"
 
 	"github.com/typedfold/fold/internal/machine"
-	"github.com/typedfold/fold/internal/sys/backoff"
-	"github.com/typedfold/fold/runtime/kv"
 )
-
-// auditAtStart asks for an audit if the follower has caught up, and waits up to busyPatience for that.
-func (f *Follower) auditAtStart(ctx context.Context) {
-	before := f.Status()
-	if !before.Hydrated || f.auditEvery() < 0 {
-		return
-	}
-	ctx, cancel := context.WithTimeout(ctx, busyPatience)
-	defer cancel()
-	in := machine.RetentionRead{AuditReasons: kv.AuditMarkers, Head: before.Cursor.Revision()}
-	if before.Cursor.SeenEvicting { // no audit could clear that reason
-		in = machine.RetentionRead{Audit: true}
-	}
-	f.awaitFewListings(ctx)
-	f.audits.awaited.Store(true)
-	f.post(auditWanted{in})
-	for s := before; s.Audit == before.Audit && s.watch != nil && s.Failures == 0; s = f.Status() {
-		if backoff.Sleep(ctx, 20*time.Millisecond) != nil {
-			return
-		}
-	}
-}
 
 // CatchUp blocks until the follower has a watch, and has applied all that the log then holds. Unlike Sync, it writes no marker and
 // works on a mirror. It fails like WaitFor, or with the error of reading the log's bounds.

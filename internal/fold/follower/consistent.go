@@ -78,7 +78,7 @@ func (f *Follower) AwaitConsistent(ctx context.Context, first, replaces bool) (s
 	c.wanted.Store(true)
 	var backlog uint64
 	began, applied := time.Now(), f.Status().updates
-	for {
+	for seen := applied; ; {
 		s, advanced := f.published.next()
 		if phase := c.phase.Load(); phase%2 == 0 {
 			return func() bool { return c.phase.Load() == phase }, nil
@@ -89,10 +89,12 @@ func (f *Follower) AwaitConsistent(ctx context.Context, first, replaces bool) (s
 			s.whole.Settle(s.Cursor.Revision())
 			lag, w.CutOff = s.whole.Origin()
 		}
-		if w.Repairing = s.Phase == machine.PhaseRepairing; w.Repairing || s.repaired {
-			applied = s.updates
+		w.Repairing = s.Phase == machine.PhaseRepairing || !s.Resumed && !s.Hydrated
+		if w.Repairing || s.repaired {
+			applied, seen = s.updates, s.updates
 		}
-		backlog = max(backlog, s.Pending+lag)
+		// Updates that the watch has held were not counted as pending.
+		backlog, seen = max(backlog, s.Pending+lag+s.updates-seen), s.updates
 		w.Waited, w.Applied, w.Backlog = time.Since(began), s.updates-applied, backlog
 		if settle.RenderAnyway(w) {
 			return nil, nil

@@ -27,7 +27,7 @@ type turnAwaited struct{ head uint64 }
 
 func (e turnAwaited) handle(f *Follower) machine.Input {
 	f.clearRefusal()
-	f.draft.WatchErr, f.draft.Head = nil, max(f.draft.Head, e.head)
+	f.draft.WatchErr, f.draft.Head, f.draft.queued = nil, max(f.draft.Head, e.head), true
 	return nil
 }
 
@@ -69,6 +69,7 @@ func (e watchOpened) handle(f *Follower) machine.Input {
 type openFailed struct{ err error }
 
 func (e openFailed) handle(f *Follower) machine.Input {
+	f.draft.queued = false
 	f.lost("opening the watch failed", e.err)
 	return machine.OpenFailed{End: endOf(e.err), Err: e.err}
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/settle"
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/repair"
@@ -153,13 +154,11 @@ func (f *Follower) settledAt(cursor kv.Cursor) uint64 {
 	if f.cfg.Deriver != nil { // a stream overwrites nothing
 		return cursor.Revision()
 	}
-	settled := f.draft.Settled
+	c := settle.Commit{Before: f.draft.Settled, ReplacedAt: f.flush.replacedAt, Cursor: cursor.Revision()}
 	for _, b := range f.flush.batches {
-		if b.settled >= f.flush.replacedAt { // an omitted value is like one that the watch has skipped
-			settled = max(settled, b.settled)
-		}
+		c.Delivered = max(c.Delivered, b.settled)
 	}
-	return min(settled, cursor.Revision())
+	return c.Settled()
 }
 
 // flushCommitted reports a committed flush and recycles its batches.

@@ -182,7 +182,9 @@ func TestRaisedAgeLimitIsNoPurge(t *testing.T) {
 }
 
 func TestPublishingDoesNotAllocate(t *testing.T) {
-	if n := testing.AllocsPerRun(10, notRunning(kv.CursorAt(5)).updateStatus); n != 0 {
+	f := notRunning(kv.CursorAt(5))
+	f.draft.Hydrated = true
+	if n := testing.AllocsPerRun(10, f.updateStatus); n != 0 {
 		t.Errorf("%v allocations per step", n)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/capability"
+	"github.com/typedfold/fold/internal/fold/start"
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/store/layout"
 )
@@ -33,16 +34,17 @@ func (f *Follower) becomeLoaded() {
 		f.retryRejected()
 		return
 	}
-	f.loaded = true
+	f.stepStart(start.Listed{})
 	f.checkHydrated()
 }
 
 // checkHydrated makes the fold hydrated if it has become so.
 func (f *Follower) checkHydrated() {
-	if f.hydrated || !f.loaded || f.draft.Settled < f.goal {
+	if f.draft.Hydrated {
 		return
 	}
-	if f.draft.Resumed && f.m.Doubts().LimitSettled(f.draft.Settled) < f.goal {
+	e := start.Applied{Settled: f.draft.Settled, Checked: f.m.Doubts().LimitSettled(f.draft.Settled), Goal: f.goal}
+	if f.starter().Step(e).Stage != start.CaughtUp {
 		return
 	}
 	cursor := f.m.Committed()
@@ -51,8 +53,9 @@ func (f *Follower) checkHydrated() {
 	if fn := f.cfg.Events.BeforeHydrated; fn != nil {
 		fn()
 	}
-	f.hydrated = true
+	f.draft.Hydrated = true
 	f.updateStatus() // a slow callback must not delay WaitHydrated
+	f.stepStart(e)   // only now may Open return
 	if fn := f.cfg.Events.Hydrated; fn != nil {
 		fn(cursor)
 	}

@@ -21,6 +21,7 @@ type injector struct {
 // injection holds a batch's changes, and the channel on which their sender waits for the commit.
 type injection struct {
 	changes  []repair.Change
+	sweep    bool
 	notes    []*repair.Change // those that leave their row as it is, once prepared
 	prepared bool
 	retry    bool
@@ -37,7 +38,9 @@ func (i *injection) end(err error) {
 func (in injector) Fold(ctx context.Context, changes []repair.Change) error {
 	f := in.f
 	batch := f.pool.get()
-	batch.injected = &injection{changes: changes, retry: in.retry, done: make(chan error, 1)}
+	batch.injected = &injection{
+		changes: changes, retry: in.retry, sweep: in.sweep != nil && !in.retry, done: make(chan error, 1),
+	}
 	done := batch.injected.done
 	s := machine.Batch{Updates: len(changes), Alone: true}
 	for i := range changes {

@@ -70,7 +70,7 @@ func (f *Follower) load() (err error) {
 
 // loading reports whether a store at a cursor and a settled revision lacks part of what the log held at its first load.
 func (f *Follower) loading(cursor kv.Cursor, settled uint64) bool {
-	return cursor.IsNone() || cursor.Revision() < f.loadTo || !f.hydrated && settled < min(f.loadTo, f.goal)
+	return cursor.IsNone() || cursor.Revision() < f.loadTo || !f.draft.Hydrated && settled < min(f.loadTo, f.goal)
 }
 
 func (f *Follower) mirroredAt(cursor kv.Cursor) string {

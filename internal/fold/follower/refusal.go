@@ -1,11 +1,13 @@
 package follower
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
 	"time"
 
+	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -13,16 +15,19 @@ import (
 )
 
 // With KeepRetrying, a refused repair does not end the follower. It reports itself as stopped until an operator writes a
-// repair.Permit, or until the source has a usable artifact. To the machine that is a slow repair that fails.
+// repair.Permit, until the source has a usable artifact, or until its own bucket is back. To the machine that is a slow
+// repair that fails.
 
 const (
-	permitPoll      = 500 * time.Millisecond
-	maxRestorePause = time.Minute
+	permitPoll       = 500 * time.Millisecond
+	maxRestorePause  = time.Minute
+	leastBucketPause = 5 * time.Second
 )
 
 var (
 	errPermitted    = errors.New("an operator has permitted adopting the log")
 	errRestoreAgain = errors.New("looking for an artifact again")
+	errBucketBack   = errors.New("the bucket that the store has followed is back")
 )
 
 // permit returns the store's permit, or the zero value. The repair's report names an unreadable one.
@@ -35,9 +40,16 @@ func (f *Follower) permit() repair.Permit {
 // refused attempt had, and refusals the number of those before it.
 func (f *Follower) awaitRemedy(err error, report *repair.Report, tried repair.Permit, refusals int) {
 	f.post(repairRefused{err: err, report: report, permit: tried})
-	var again <-chan time.Time
-	if e, ok := errors.AsType[*repair.RefusedError](err); ok && e.Plan == protocol.PlanRestore {
+	var again, lookForBucket <-chan time.Time
+	bucketPause := func() <-chan time.Time {
+		consumers := f.log.latest.Load().info.Consumers
+		return time.After(pace.Jitter(pace.Interval(leastBucketPause, pace.Guard, consumers)))
+	}
+	switch e, ok := errors.AsType[*repair.RefusedError](err); {
+	case ok && e.Plan == protocol.PlanRestore:
 		again = time.After(backoff.Double(time.Second, refusals, maxRestorePause))
+	case ok && e.Cause == protocol.CauseReplaced:
+		lookForBucket = bucketPause()
 	}
 	for poll := time.Tick(permitPoll); ; {
 		select {
@@ -49,10 +61,24 @@ func (f *Follower) awaitRemedy(err error, report *repair.Report, tried repair.Pe
 		case <-again:
 			f.post(remedyFound{errRestoreAgain})
 			return
+		case <-lookForBucket:
+			if f.isOwnBucket() {
+				f.post(remedyFound{errBucketBack})
+				return
+			}
+			lookForBucket = bucketPause()
 		case <-f.ctx.Done():
 			return
 		}
 	}
+}
+
+// isOwnBucket reports whether the server has the log of the store's cursor. It does not hold up a permit for long.
+func (f *Follower) isOwnBucket() bool {
+	ctx, cancel := context.WithTimeout(f.ctx, closeTimeout)
+	defer cancel()
+	info, err := f.cfg.Watcher.Info(ctx)
+	return err == nil && info.Created.UnixNano() == f.log.getIdentity().CreatedUnixNano
 }
 
 // refused records a refusal. Only the first of a series is logged.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/fold/settle"
+	"github.com/typedfold/fold/internal/fold/start"
 	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/runtime/kv"
@@ -64,7 +65,7 @@ type Status struct {
 	whole         *settle.Watch // that watch, unless it is of a stream
 	refusedPermit repair.Permit // the one that the refused repair had, while Resumable
 	flushed       uint64        // ID of the last committed batch
-	backlogDone   bool          // only the check of a gap can keep it from being hydrated
+	queued        bool          // it waits for other folds to catch up first
 	startAudit    startAuditState
 	mirrorDoubted bool      // machine.Doubts.Mirrored
 	pendingSince  time.Time // when an audit became pending, or zero
@@ -74,7 +75,7 @@ type Status struct {
 	// logChanged means that Cursor is a revision of a log that was replaced or rewound. It lasts until a watch opens.
 	logChanged bool
 
-	// updates counts the committed updates, and epoch the repairs.
+	// updates counts the committed updates, and epoch is that of settle.Position.
 	updates, epoch uint64
 	// See consistency.
 	consistent, repaired bool
@@ -102,6 +103,7 @@ func (s *Status) noteFailover(err error) {
 type published struct {
 	mu       sync.Mutex
 	status   Status
+	start    starter
 	advanced chan struct{} // closed when a wait may be over; nil while nobody waits
 	tasks    *task.Group   // may be nil
 }
@@ -111,8 +113,10 @@ func (f *Follower) Status() Status {
 	f.published.mu.Lock()
 	defer f.published.mu.Unlock()
 	s := f.published.status
-	s.Starting = f.starting.Load() && !s.Hydrated && s.Phase != machine.PhaseStopped
-	s.Refused = f.keptOut.Load() && !s.Hydrated && s.Phase != machine.PhaseStopped
+	if !s.Hydrated && s.Phase != machine.PhaseStopped {
+		stage := f.published.start.Stage
+		s.Starting, s.Refused = stage == start.CatchingUp, stage == start.Refused
+	}
 	if s.Head <= s.Cursor.Revision() && f.pending.Load() == 0 { // pending updates can vanish without a step of the loop
 		s.BehindSince = time.Time{}
 	}
@@ -123,7 +127,7 @@ func (f *Follower) Status() Status {
 func (f *Follower) updateStatus() {
 	f.updateStartAudit()
 	s := &f.draft
-	s.Phase, s.Hydrated, s.Cursor, s.Failures = f.m.Phase(), f.hydrated, f.m.Committed(), f.m.Failures()
+	s.Phase, s.Cursor, s.Failures = f.m.Phase(), f.m.Committed(), f.m.Failures()
 	if s.Phase == machine.PhaseOpening && s.WatchErr != nil {
 		s.Phase = machine.PhaseWaiting
 	}
@@ -135,7 +139,6 @@ func (f *Follower) updateStatus() {
 		s.watch, s.whole = f.watch.reading, f.watch.whole
 		s.outage = outageLog{}
 	}
-	s.backlogDone = f.loaded && s.Settled >= f.goal
 	settled := f.m.Doubts().LimitSettled(s.Settled)
 	s.CatchingUp = s.watch != nil && (settled < f.goal || s.Cursor.Revision() < s.watch.info.Last)
 	if s.passedHead() {
@@ -158,6 +161,9 @@ func (f *Follower) publishDraft() {
 		s.Settled = f.m.Doubts().LimitSettled(s.Settled)
 	}
 	f.published.set(s)
+	if !s.Hydrated {
+		f.reportToStart(&s)
+	}
 }
 
 // set fills in the times of s, publishes it and wakes the waiters.
@@ -175,12 +181,19 @@ func (p *published) set(s Status) {
 	if p.advanced != nil && (s.Cursor != old.Cursor || s.Settled != old.Settled || s.Hydrated != old.Hydrated || s.flushed != old.flushed ||
 		s.denied != old.denied || s.logChanged != old.logChanged || s.watch != old.watch || s.Failures != old.Failures ||
 		s.Resumable != old.Resumable || s.refusedPermit != old.refusedPermit || s.startAudit != old.startAudit ||
-		s.consistent != old.consistent) {
-		close(p.advanced)
-		p.advanced = nil
+		s.consistent != old.consistent || s.Audit != old.Audit) {
+		p.wake()
 	}
 	p.wakeTasks(old, &s)
 	p.status = s
+}
+
+// wake makes the waiters check again. The caller must hold mu.
+func (p *published) wake() {
+	if p.advanced != nil {
+		close(p.advanced)
+		p.advanced = nil
+	}
 }
 
 // check returns nil if reached is true of the status, and otherwise a channel that is closed when it may have become so.

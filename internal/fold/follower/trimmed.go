@@ -136,7 +136,7 @@ func (f *Follower) gapsCleared(next machine.Gap) {
 // checkGap checks a gap in the background.
 func (f *Follower) checkGap(gap machine.Gap) {
 	head, checkAt := max(f.draft.Head, f.draft.Cursor.Revision()), f.late.notBefore
-	if now := time.Now(); f.hydrated && checkAt.Before(now) { // all nodes see a gap at the same moment
+	if now := time.Now(); f.draft.Hydrated && checkAt.Before(now) { // all nodes see a gap at the same moment
 		checkAt = now.Add(jitter.Below(pace.Interval(0, pace.Guard, f.log.latest.Load().info.Consumers) + 1))
 	}
 	f.wg.Go(func() {

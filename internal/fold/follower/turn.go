@@ -33,10 +33,7 @@ func (f *Follower) openInTurn(q *turns.Queue, req kv.OpenRequest, adopted bool) 
 	CloseWatch(f.ctx, w)
 	f.cfg.Logger.Info("fold: waiting for other folds to catch up first", "backlog", opened.Backlog)
 	f.post(turnAwaited{opened.Head})
-	f.queued.Store(true)
-	err = turn.Wait(f.ctx)
-	f.queued.Store(false)
-	if err == nil {
+	if err = turn.Wait(f.ctx); err == nil {
 		w, err = f.openUnlessPermitted(req, adopted)
 	}
 	if err != nil {

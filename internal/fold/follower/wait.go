@@ -97,13 +97,9 @@ func (f *Follower) WaitFor(ctx context.Context, rev uint64, check func(*Status) 
 
 // WakeWaits makes each WaitFor call its check again. It is for a change that is no step of the follower.
 func (f *Follower) WakeWaits() {
-	p := &f.published
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.advanced != nil {
-		close(p.advanced)
-		p.advanced = nil
-	}
+	f.published.mu.Lock()
+	defer f.published.mu.Unlock()
+	f.published.wake()
 }
 
 // needsOperator reports whether the follower has stopped at a refused repair. It is about to go on if it has a new permit.

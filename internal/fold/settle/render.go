@@ -9,7 +9,7 @@ import (
 // This file has the decisions about a function of Render: whether it has loaded a change, and whether it must be called
 // although the tables may not be consistent.
 
-// Position is a settled revision. Epoch counts the fold's repairs, since one may switch to another log.
+// Position is a settled revision. Epoch changes when a repair takes over, since it may switch to another log.
 type Position struct{ Epoch, Settled uint64 }
 
 // RenderCalls tracks the snapshots of one function. The zero value means that it has not been called.
@@ -70,6 +70,8 @@ const (
 	busyPatience = 5 * time.Second
 	// outagePatience is how long its first call waits for them while no updates can arrive.
 	outagePatience = 30 * time.Second
+	// connectPatience replaces it if the function has never run. It gives the first watch time to open.
+	connectPatience = time.Second
 )
 
 // RenderWait describes a function that waits because the tables may have a state that the bucket never had.
@@ -80,7 +82,8 @@ type RenderWait struct {
 	// First is true if the function has not been called. Replaces is true if an earlier process has called it, so that
 	// what it builds probably exists.
 	First, Replaces bool
-	// Repairing is true while a repair runs, and CutOff while the fold has no watch or its mirror has no origin.
+	// Repairing is true during a repair or a first load, and CutOff while the fold has no watch, or its mirror
+	// has no origin.
 	Repairing, CutOff bool
 }
 
@@ -90,8 +93,8 @@ func RenderAnyway(w RenderWait) bool {
 	switch {
 	case w.Repairing:
 		return false
-	case w.CutOff && w.First:
-		return !w.Replaces || w.Waited >= outagePatience
+	case w.CutOff:
+		return w.First && (w.Waited >= outagePatience || w.Waited >= connectPatience && !w.Replaces)
 	}
 	return w.Waited >= busyPatience && w.Applied > 2*w.Backlog
 }

@@ -44,8 +44,9 @@ func TestRenderAnyway(t *testing.T) {
 		"a busy second":  {RenderWait{Waited: time.Second, Applied: 1000, Backlog: 10}, false},
 		"busy keys":      {RenderWait{Waited: busyPatience, Applied: 1000, Backlog: 10}, true},
 		"a repair":       {RenderWait{Waited: time.Hour, First: true, CutOff: true, Repairing: true}, false},
-		"an outage":      {RenderWait{Waited: time.Hour, CutOff: true}, false},
-		"a new agent":    {RenderWait{First: true, CutOff: true}, true},
+		"an outage":      {RenderWait{Waited: time.Hour, CutOff: true, Applied: 9}, false},
+		"a new agent":    {RenderWait{Waited: connectPatience, First: true, CutOff: true}, true},
+		"no watch yet":   {RenderWait{First: true, CutOff: true}, false},
 		"a restart":      {RenderWait{Waited: time.Second, First: true, Replaces: true, CutOff: true}, false},
 		"30 s after it":  {RenderWait{Waited: outagePatience, First: true, Replaces: true, CutOff: true}, true},
 	} {

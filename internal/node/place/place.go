@@ -99,6 +99,7 @@ func (p *Place) Opened(ctx context.Context, f *runtime.Fold) {
 	close(p.opened)
 	if !p.opts.Store.ReadOnly {
 		p.dir().Record(task.Of(f), p.store)
+		watchFiles(task.Of(f), p.Path)
 	}
 	if p.onlyCopy != nil {
 		p.opts.Logger.Error("fold: serving what can be read of a damaged store; the node is not ready",

@@ -65,6 +65,9 @@ func Named(name string) condition.Row {
 	if alert, ok := strings.CutSuffix(name, ": "+failure.Render); ok { // it shares the alert of the side buckets
 		return condition.Row{Alert: alert, Short: "Render fails"}
 	}
+	if alert, ok := strings.CutSuffix(name, ": "+failure.Store); ok {
+		return condition.Row{Alert: alert, Short: "store was removed"}
+	}
 	for _, c := range (runtime.Status{}).Conditions(time.Time{}) {
 		detail, ok := strings.CutPrefix(name, nameOf(c.Row))
 		if ok && c.Alert != "" && (detail == "" || detail[0] == ':') {

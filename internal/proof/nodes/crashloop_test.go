@@ -155,7 +155,7 @@ func (w *itemWorld) timeStart(live func(*itemDB), opts ...fold.Option) time.Dura
 }
 
 func TestOnlyALoopOfEarlyDeathsDelaysAStartAtOnce(t *testing.T) {
-	const noAnswer, limit = 500 * time.Millisecond, 5 * time.Second
+	const noAnswer, limit = time.Second, 5 * time.Second
 	down := []kvtest.Fault{
 		{At: kvtest.PointInfo, Times: 1 << 20, Delay: -1}, {At: kvtest.PointOpen, Times: 1 << 20, Delay: -1},
 	}
@@ -166,9 +166,9 @@ func TestOnlyALoopOfEarlyDeathsDelaysAStartAtOnce(t *testing.T) {
 		want   []time.Duration
 	}{
 		"late deaths":            {down, time.Minute, []time.Duration{0, 0, 0, 0, 0, 0}},
-		"NATS does not answer":   {down, time.Second, []time.Duration{0, 0, 0, noAnswer, noAnswer}},
-		"the rows take long":     {[]kvtest.Fault{slow}, time.Second, []time.Duration{0, 0, 0, limit, limit}},
-		"each run has caught up": {[]kvtest.Fault{slow}, 22 * time.Second, []time.Duration{0, 0, 0, 0, 0, limit, 0}},
+		"NATS does not answer":   {down, time.Second, []time.Duration{0, 0, 0, noAnswer, 0, 0, noAnswer}},
+		"the rows take long":     {[]kvtest.Fault{slow}, time.Second, []time.Duration{0, 0, 0, limit, 0, 0, limit}},
+		"each run has caught up": {[]kvtest.Fault{slow}, 22 * time.Second, []time.Duration{0, 0, 0, limit, 0}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inItemWorld(t, kvtest.Options{}, func(t *testing.T, w *itemWorld) {
@@ -197,7 +197,7 @@ func TestAHookMayWaitForOpen(t *testing.T) {
 				w.put("x", stored)
 				testkit.Must(t, w.open().Close())
 				w.put("x", "new")
-				testkit.Must(t, os.WriteFile(filepath.Join(w.dir, "starting"), []byte("died 4, in start 0, closed 0\n"), 0o600))
+				w.diedInStart(3)
 				opened := make(chan struct{})
 				hooks := fold.Hooks(lifev1fold.ItemDesc, w.load, func(ctx context.Context, events []lifev1fold.ItemEvent) error {
 					<-opened
@@ -216,20 +216,23 @@ func TestAHookMayWaitForOpen(t *testing.T) {
 	}
 }
 
-func TestKillsDuringACatchUpAreNoCrashLoop(t *testing.T) {
+func TestAStartWhoseCareExceedsItsDeadlineIsFollowedByAnOrdinaryOne(t *testing.T) {
 	inItemWorld(t, kvtest.Options{}, func(t *testing.T, w *itemWorld) {
-		w.storeBadRow()
-		w.putMany("row", 2000, "good")
-		for kills := range 5 {
-			took := w.timeStart(func(db *itemDB) {
-				time.Sleep(2500 * time.Millisecond)
-				if db.Status().Hydrated {
-					t.Fatal("the node has caught up")
-				}
-			}, fold.StartAtOnce())
-			if took != 0 {
-				t.Errorf("after %d kills, Open takes %v", kills, took)
-			}
+		w.putMany("row", 100, "good")
+		w.store()
+		w.diedInStart(3)
+		w.Inject(kvtest.Fault{At: kvtest.PointList, Times: 1 << 20, Delay: time.Hour})
+		open := func() (*itemDB, error) {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			return fold.Open(ctx, nil, w.dir, lifev1fold.Edge, w.follow(), func(c *fold.Config) {
+				c.Buckets = func(string, fold.BucketConfig, bool) (kv.Bucket, error) { return w.Log, nil }
+				c.HTTP.NoSocket = true
+			})
 		}
+		if _, err := open(); !errors.Is(err, context.DeadlineExceeded) {
+			t.Fatalf("the careful start returned %v, want the end of its deadline", err)
+		}
+		testkit.Must(t, testkit.Value(open()).Close())
 	})
 }

@@ -91,7 +91,7 @@ func TestKilledStartsHideNoLastGoodRow(t *testing.T) {
 }
 
 func TestACrashLoopOnALastGoodRowEnds(t *testing.T) {
-	for deaths, wantDeath := range map[int]bool{3: true, 4: false} {
+	for deaths, wantDeath := range map[int]bool{3: true, 6: false} {
 		inItemWorld(t, kvtest.Options{}, func(t *testing.T, w *itemWorld) {
 			w.put("a", "good")
 			w.put("x", "fatal")

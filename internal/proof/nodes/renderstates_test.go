@@ -154,6 +154,7 @@ func TestRenderIsCalledAtARestartWithoutNATS(t *testing.T) {
 		testkit.Must(t, db.Close())
 		b.log.Inject(kvtest.Fault{At: kvtest.PointOpen, Times: 1 << 20, Fail: true})
 		b.render(b.open())
+		time.Sleep(time.Second) // it waits that long for NATS
 		b.calls.want(t, "blue:3")
 	})
 }

@@ -84,12 +84,12 @@ func TestARestartWaitsBrieflyForTheRowsThatItHasMissed(t *testing.T) {
 			inject(kvtest.Fault{At: kvtest.PointOpen, Err: errors.New("too many")}), second, "old", "too many",
 		},
 		"a lost bucket": {
-			inject(kvtest.Fault{At: kvtest.PointOpen, Err: kv.ErrBucketNotFound}), second / 20, "old", "not found",
+			inject(kvtest.Fault{At: kvtest.PointOpen, Err: kv.ErrBucketNotFound}), 0, "old", "not found",
 		},
 		"a new bucket": {func(w *itemWorld) []fold.Option { w.Recreate(); return nil }, 0, "old", "has stopped"},
 		"a hook that fails": {
 			func(w *itemWorld) []fold.Option { w.down = true; return []fold.Option{w.hooks()} },
-			second, "old", "a service is down",
+			0, "old", "a service is down",
 		},
 		"a hook that waits": {
 			func(w *itemWorld) []fold.Option {

@@ -133,7 +133,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "ready", Guarantee: "Ready", Fault: "a restarted node is ready at once",
-		File: "internal/fold/follower/starting.go", At: "defer f.starting.Store(false)", Then: "return",
+		File: "internal/fold/start/start.go", At: "s.last = e", Then: "if s.pending() { s.Stage = Stale }",
 		Event: "restart a node", Check: "with NATS, only once caught up",
 	},
 	{

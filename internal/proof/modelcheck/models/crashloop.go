@@ -11,8 +11,9 @@ import (
 // program starts at once, so it reads the row before the correction arrives, unless the plan makes its start wait.
 
 const (
-	crashLoopEnds    = "a program that ends on a stored row comes back within five starts"
+	crashLoopEnds    = "a program that ends on a stored row comes back within seven starts"
 	killsAreOrdinary = "the first two early ends change nothing"
+	killsEnd         = "a program whose supervisor allows only ordinary starts is back within two"
 )
 
 // The places at which a program ends.
@@ -23,6 +24,7 @@ const (
 	endsAtOnce      = "right after the start"
 	endsAfterAWhile = "after it has caught up, but before that is durable"
 	endsWithClose   = "with Close"
+	endsIfSlow      = "in a start that is slower than an ordinary one"
 )
 
 type crashLoopState struct {
@@ -52,32 +54,32 @@ func (s crashLoopState) start(forge crashLoopForge) crashLoopState {
 	s.starts++
 	s.waitedEarly = s.waitedEarly || plan.CatchUp && s.history.Died+s.history.Closed < 3
 	switch {
-	case s.ends == endsOnLastGood && !(plan.GuardLoad && plan.HideLastGood),
-		s.ends == endsInLoad && !plan.GuardLoad, s.ends == endsInApply && plan.CatchUp && !plan.GuardApply:
-		s.history = s.history.Starting()
-	case plan.CatchUp && (plan.Audit || !s.purged):
+	case s.ends == endsOnLastGood && !plan.HideLastGood, s.ends == endsIfSlow && plan != badrow.StartPlan{},
+		s.ends == endsInLoad && !plan.Guard, s.ends == endsInApply && !plan.Guard:
+		s.history = s.history.Dying(false)
+	case s.ends == endsIfSlow, plan.CatchUp && (plan.Audit || !s.purged):
 		s.well = true
 	case s.ends == endsWithClose:
 		s.history = s.history.Closing(plan.CatchUp)
 	default:
-		s.history = s.history.Running(plan.CatchUp || s.ends == endsAfterAWhile)
+		s.history = s.history.Dying(plan.CatchUp || s.ends == endsAfterAWhile)
 	}
 	return s
 }
 
 func crashLoopModel(forge crashLoopForge) modelcheck.Model[crashLoopState, string] {
 	type state = crashLoopState
-	const mostStarts = 5
+	const mostStarts = 7
 	var first []state
 	for earlier := range 11 {
 		first = append(first, state{history: badrow.StartHistory{Closed: earlier}, ends: endsWithClose})
 		for _, purged := range []bool{false, true} {
 			before := badrow.StartHistory{Died: earlier}
-			for _, ends := range []string{endsInLoad, endsOnLastGood, endsInApply, endsAtOnce} {
+			for _, ends := range []string{endsInLoad, endsOnLastGood, endsInApply, endsAtOnce, endsIfSlow} {
 				first = append(first, state{history: before, ends: ends, purged: purged})
 			}
 			for _, ends := range []string{endsInLoad, endsInApply, endsAtOnce, endsAfterAWhile} {
-				first = append(first, state{history: before.Running(true), ends: ends, purged: purged})
+				first = append(first, state{history: before.Dying(true), ends: ends, purged: purged})
 			}
 		}
 	}
@@ -88,6 +90,7 @@ func crashLoopModel(forge crashLoopForge) modelcheck.Model[crashLoopState, strin
 		Encode:  func(s state, out []byte) []byte { return fmt.Append(out, s) },
 		Properties: []modelcheck.Property[state]{
 			modelcheck.Terminal(crashLoopEnds, func(s state) bool { return s.well }),
+			modelcheck.Always(killsEnd, func(s state) bool { return s.ends != endsIfSlow || s.well || s.starts < 2 }),
 			modelcheck.Terminal(killsAreOrdinary, func(s state) bool { return !s.waitedEarly }),
 		},
 	}
@@ -98,7 +101,10 @@ func crashLoopMutations() (all []modelcheck.Mutation) {
 		all = append(all, modelcheck.MutationOf("crash-loop/"+name, crashLoopModel(forge), modelcheck.Options{}, violates, 15))
 	}
 	add("a run that closes is not counted", crashLoopEnds, crashLoopForge{history: func(h *badrow.StartHistory) { h.Closed = 0 }})
-	add("a death in the start is not counted", crashLoopEnds, crashLoopForge{history: func(h *badrow.StartHistory) { h.InStart = 0 }})
+	add("no start guards", crashLoopEnds, crashLoopForge{plan: func(p *badrow.StartPlan) { p.Guard = false }})
+	add("every start of a loop is careful", killsEnd, crashLoopForge{history: func(h *badrow.StartHistory) {
+		h.Died = min(h.Died, 3)
+	}})
 	add("a run that has caught up ends the loop", crashLoopEnds, crashLoopForge{history: func(h *badrow.StartHistory) {
 		if h.Followed {
 			*h = badrow.StartHistory{}
@@ -108,6 +114,7 @@ func crashLoopMutations() (all []modelcheck.Mutation) {
 		p.HideLastGood = false
 	}})
 	add("no start audits", crashLoopEnds, crashLoopForge{plan: func(p *badrow.StartPlan) { p.Audit = false }})
-	add("every start waits", killsAreOrdinary, crashLoopForge{plan: func(p *badrow.StartPlan) { p.CatchUp = true }})
-	return all
+	eager := crashLoopModel(crashLoopForge{plan: func(p *badrow.StartPlan) { p.CatchUp = true }})
+	alone := modelcheck.Options{Ignore: []string{killsEnd, crashLoopEnds}}
+	return append(all, modelcheck.MutationOf("crash-loop/every start waits", eager, alone, killsAreOrdinary, 15))
 }

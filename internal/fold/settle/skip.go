@@ -1,0 +1,54 @@
+package settle
+
+import "github.com/typedfold/fold/runtime/kv"
+
+// Commit describes a commit of a bucket's updates.
+type Commit struct {
+	// Before is the settled revision before it, and Delivered the watch's own at the commit's last update.
+	Before, Delivered uint64
+	// ReplacedAt is the highest revision that replaces a value which this commit or an earlier one has omitted.
+	ReplacedAt uint64
+	Cursor     uint64
+}
+
+// Settled returns the settled revision after the commit. An omitted value counts like one that the watch has skipped.
+func (c Commit) Settled() uint64 {
+	if c.Delivered < c.ReplacedAt {
+		return min(c.Before, c.Cursor)
+	}
+	return min(max(c.Before, c.Delivered), c.Cursor)
+}
+
+// Skip describes a delivery that may have skipped a delete.
+type Skip struct {
+	// Why has the reasons for an audit that its revisions give.
+	Why kv.AuditReason
+	// Evicted means that the watch reports evicted messages among the skipped ones.
+	Evicted bool
+	// ByTTL means that the fold was behind, in a bucket where a delete can have expired by its own TTL since.
+	ByTTL bool
+	// Mirrors means that a table drops the rows which the bucket lacks. Continues means that the tables keep such rows
+	// and go on across gaps, in a bucket where rows expire too.
+	Mirrors, Continues bool
+	// Routine means that the library's own messages may have left the gap, and that an audit would clear it soon.
+	Routine bool
+}
+
+// Doubt is what a fold has to do about a Skip.
+type Doubt struct {
+	// Why has the reasons for an audit, and Urgent means that it should not wait for its interval.
+	Why    kv.AuditReason
+	Urgent bool
+	// Lost means that no listing can show the delete, so the rows that the bucket lacks must be marked as unconfirmed.
+	Lost bool
+}
+
+// Doubt returns the consequences of the skip.
+func (s Skip) Doubt() Doubt {
+	gap := s.Why&kv.AuditMarkers != 0
+	d := Doubt{Why: s.Why, Urgent: gap && (s.ByTTL && s.Mirrors || s.Routine)}
+	if s.Evicted || gap && s.ByTTL && s.Continues {
+		d.Why, d.Lost = s.Why&^kv.AuditMarkers|kv.AuditListing, true
+	}
+	return d
+}

@@ -1,0 +1,33 @@
+package place
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/typedfold/fold/internal/fold/failure"
+	"github.com/typedfold/fold/internal/fold/task"
+)
+
+const checkFilesEvery = 10 * time.Second
+
+// watchFiles reports a store whose files are removed while it is open, as by a cleanup job. Reads and commits can go on
+// for a long time after that, but a restart finds nothing. Pebble creates its lock file only when it opens the store.
+func watchFiles(g *task.Group, dir string) {
+	lock := filepath.Join(dir, "LOCK")
+	if _, err := os.Stat(lock); err != nil { // the store is in memory
+		return
+	}
+	check := func(context.Context) (task.Next, error) {
+		var removed error
+		if _, err := os.Stat(lock); errors.Is(err, os.ErrNotExist) {
+			removed = fmt.Errorf("the files in %s were removed, so the node's rows would not survive a restart", dir)
+		}
+		g.Failures.Report(failure.Store, removed)
+		return task.After(checkFilesEvery), nil
+	}
+	g.Add(task.Task{Name: "check store's files", Do: check, Delay: checkFilesEvery})
+}

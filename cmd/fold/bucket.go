@@ -133,7 +133,7 @@ If the bucket exists, the command creates only the missing side buckets. It fail
 
 func (p *program) checkBucketVerb() *cobra.Command {
 	f := &setupFlags{}
-	c := p.setupVerb(f, "check NAME", "Show what is wrong with a bucket, and mend it or change its settings",
+	c := p.setupVerb(f, "check NAME", "Show what is wrong with a bucket, and fix it or change its settings",
 		`Check the server's version, the bucket's settings, its side buckets, the room in the account, and a mirror against its
 origin. It exits with 1 for a problem, and otherwise with 3 if something could not be checked.
 
@@ -148,7 +148,7 @@ Without such flags, --fix changes only side buckets and mirrors.`,
 			return b.Check(ctx, want)
 		})
 	f.addSettings(true)
-	c.Flags().BoolVar(&f.fix, "fix", false, "mend what can be mended")
+	c.Flags().BoolVar(&f.fix, "fix", false, "fix what can be fixed")
 	c.Flags().BoolVar(&f.acceptRoster, "accept-roster", false, "with --fix, declare that no node is cut off after an interrupted move of the roster")
 	c.Flags().BoolVarP(&f.yes, "yes", "y", false, "let --fix apply a --max-age, --history or --discard that deletes values, or delete a mirror's rows that its origin lacks")
 	c.Flags().StringSliceVar(&f.features, "with", nil, "comma-separated `features` whose side buckets must exist: "+strings.Join(setup.Features(), ","))

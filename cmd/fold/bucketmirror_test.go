@@ -70,7 +70,7 @@ func TestBucketCreatesAMirror(t *testing.T) {
 	testkit.Must(hub, hub.js.DeleteStream(testkit.Context(t), "KV_edge"))
 	site.expect(1, "check edge", "the mirror's origin")
 	hub.expect(0, "create edge --with none")
-	_, again, _ := strings.Cut(site.expect(1, "check edge --fix", "has parted from its origin"), "&& ")
+	_, again, _ := strings.Cut(site.expect(1, "check edge --fix", "has diverged from its origin"), "&& ")
 	site.expect(0, "remove edge --yes")
 	site.wantStreams()
 	hub.wantStreams("KV_edge", "KV_edge-fleet", "KV_edge-owners")

@@ -143,7 +143,8 @@ func (p *program) tokenVerb() *cobra.Command {
 and report on the standard error whether the bucket has a fence record. A token with unprintable characters, quotes,
 backslashes or surrounding spaces is printed as a quoted Go string.
 
-The result comes from the bucket's primary. A primary that is cut off may return a stale token for some seconds.`, 1, &f.json, func(ctx context.Context, args []string) error {
+The result comes from the bucket's stream leader. A leader that is cut off may return a stale token
+for some seconds.`, 1, &f.json, func(ctx context.Context, args []string) error {
 			return p.onBucket(ctx, f, args[0], func(ctx context.Context, b *natskv.Bucket, prog *progress) error {
 				prog.step("reading the token")
 				s, err := readToken(ctx, b)

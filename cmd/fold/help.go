@@ -18,7 +18,7 @@ func (p *program) addVerbs(root *cobra.Command) {
 	addGroup(root, "Read and write rows", p.getVerb(), p.putVerb(), p.editVerb(), p.deleteVerb(), p.applyVerb())
 	addGroup(root, "Watch the nodes", p.statusVerb(), p.topVerb(), p.waitVerb(), p.fleetVerb())
 	addGroup(root, "Look into a store", p.rowsVerb(), p.inspectVerb(), p.diffVerb(), p.verifyVerb())
-	addGroup(root, "Take a change back", p.logVerb(), p.revertVerb())
+	addGroup(root, "Revert a change", p.logVerb(), p.revertVerb())
 	addGroup(root, "Back up and copy stores", p.exportVerb(), p.importVerb(), p.artifactsVerb(), p.convertVerb())
 	addGroup(root, "Allow only one writer", p.fenceVerb(), p.tokenVerb())
 	addGroup(root, "Advanced, for the runbook", p.putBackVerb(), p.restoreBucketVerb(), p.adoptLogVerb(), p.repairVerb())
@@ -64,7 +64,7 @@ var examples = map[string][]string{
 		"# See what is wrong with a node",
 		"fold status /var/lib/edge",
 		"",
-		"# Take back the changes of the last ten minutes",
+		"# Revert the changes of the last ten minutes",
 		"fold revert /var/lib/edge --to 10m",
 	},
 	"fold bucket": {

@@ -146,7 +146,7 @@ func (p *program) describeVerb() *cobra.Command {
 	var f clientFlags
 	c := &cobra.Command{
 		Use:   "describe ADDR",
-		Short: "Show a stream's range, fencing token, primary and configuration",
+		Short: "Show a stream's range, fencing token, leader and configuration",
 		Args:  cli.Args(1, 1, addrIs),
 		RunE: func(c *cobra.Command, args []string) error {
 			cl, err := f.client(p)

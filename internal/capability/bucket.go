@@ -66,7 +66,7 @@ var bucketLosses = []loss{
 	{reflect.TypeFor[Recreatable](), "a lost bucket of owned rows is not created again"},
 	{reflect.TypeFor[trim.Trimmed](), "the markers of owned rows are not removed, and a delete whose marker a peer has removed is found late"},
 	{reflect.TypeFor[bucket.FenceBucket](), "a first fence does not wait for writes that are on their way"},
-	{reflect.TypeFor[kv.LeaderConfirmer](), "a write may trust a replaced primary about the fence"},
+	{reflect.TypeFor[kv.LeaderConfirmer](), "a write may trust a replaced stream leader about the fence"},
 	{reflect.TypeFor[bucket.EntryConfirmer](), "a Mutate or a plan may decide not to write because of a stale row"},
 	{reflect.TypeFor[Reacher](), "a start without a connection takes half a second longer"},
 	{reflect.TypeFor[Seeker](), "a new fence causes an audit"},

@@ -35,7 +35,7 @@ func Rights(bucket string) []Right {
 	all, readers, stream := []Role{Reader, Writer, Owner, Fencer}, []Role{Reader, Writer, Owner}, ".KV_"+bucket
 	return []Right{
 		{apiPrefix + "STREAM.INFO" + stream, all, "Open the bucket and check its retention"},
-		{apiPrefix + "STREAM.MSG.GET" + stream, all, "Read one entry from the primary"},
+		{apiPrefix + "STREAM.MSG.GET" + stream, all, "Read one entry from the stream leader"},
 		{apiPrefix + "CONSUMER.CREATE" + stream + ".>", readers, "Start a watch or a listing"},
 		{apiPrefix + "CONSUMER.MSG.NEXT" + stream + ".>", readers, "Fetch its updates"},
 		{apiPrefix + "CONSUMER.INFO" + stream + ".>", readers, "Check it after a reconnect"},

@@ -63,7 +63,8 @@ func confirmEnd(ctx context.Context, js jetstream.JetStream, log *natskv.Bucket,
 			return end, fmt.Errorf("read the head of bucket %q: %w: %w", bucket, err, context.Cause(ctx))
 		}
 		if ctx.Err() != nil {
-			return end, advised{fmt.Errorf("the primary of bucket %q has no contact with a majority of its replicas: %w", bucket, context.Cause(ctx)),
+			const text = "the stream leader of bucket %q has no contact with a majority of its replicas: %w"
+			return end, advised{fmt.Errorf(text, bucket, context.Cause(ctx)),
 				"`nats stream info KV_" + bucket + "` shows the replicas"}
 		}
 	}

@@ -13,7 +13,7 @@ import (
 
 // The values of Node.Reason for the nodes of a mirror.
 const (
-	reasonParted     = "mirror has parted"
+	reasonParted     = "mirror has diverged"
 	reasonUncompared = "its mirror is not compared with the bucket yet"
 )
 

@@ -449,7 +449,8 @@ func (w *waiter) notServed() error {
 	case slices.ContainsFunc(r.Behind, func(n Node) bool { return n.Reason == reasonUncompared }):
 		hint = "a first comparison reads all keys, so wait again; if it fails, the status of those nodes says why"
 	case len(r.Missing) > 0:
-		hint = "start the missing nodes, or reconnect them, since one that is cut off serves old rows; if they get no more requests: fold fleet forget --bucket " + w.bucket + " --missing"
+		hint = "start the missing nodes, or reconnect them, since one that is cut off serves stale rows; " +
+			"if they get no more requests: fold fleet forget --bucket " + w.bucket + " --missing"
 		if len(r.Applied)+len(r.Behind) == 0 {
 			hint = "only a running node removes those whose ForgetAfter has passed; " + hint
 		}

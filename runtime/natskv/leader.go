@@ -24,8 +24,8 @@ const (
 )
 
 var (
-	errNoLeader      = errors.New("the bucket has no primary that accepts writes")
-	errLeaderChanged = errors.New("the bucket's primary changed")
+	errNoLeader      = errors.New("the bucket has no stream leader that accepts writes")
+	errLeaderChanged = errors.New("the bucket's stream leader changed")
 )
 
 // leaderless reports whether err means that no leader received the message.

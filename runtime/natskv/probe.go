@@ -217,7 +217,7 @@ func (w *watch) boundsOrLose(ctx context.Context) (*jetstream.StreamInfo, error)
 		return w.bounds(ctx)
 	}
 	defer w.b.api.onStall(bucket.ElectionWait, func() {
-		w.lose(fmt.Sprintf("no answer from the bucket's primary for %v", bucket.ElectionWait), nil)
+		w.lose(fmt.Sprintf("no answer from the bucket's stream leader for %v", bucket.ElectionWait), nil)
 	})()
 	return w.bounds(ctx)
 }

@@ -30,7 +30,7 @@ const (
 	codeClusterUnavailable = 10008
 )
 
-var errNoQuorum = errors.New("the bucket has no primary that is in contact with a majority of its replicas")
+var errNoQuorum = errors.New("the bucket has no stream leader in contact with a majority of its replicas")
 
 // resend calls try, and again at each interval, until a call returns a result or ctx ends. Earlier calls keep waiting,
 // so a slow answer is not lost, and no copy is sent while the link is congested.

@@ -26,8 +26,8 @@ var schema embed.FS
 
 const whatToTry = `NATS, a router, an agent and a service are running. In another terminal, send a request:
   curl -H 'Host: shop.example' %[1]s/hello
-Take the agent's token away, which closes its tunnel. Run "go install ./cmd/fold" in fold's checkout,
-and put that fold first in your PATH:
+Take the agent's token away, which closes its tunnel. Run "go install -tags s3only ./cmd/fold" in fold's
+checkout, and put that fold first in your PATH:
   export NATS_URL=%[2]s
   fold put Route '{"host": "shop.example"}' --wait --schema '%[3]s'
   curl -H 'Host: shop.example' %[1]s/hello

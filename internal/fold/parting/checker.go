@@ -219,7 +219,7 @@ func (c *checker) compare(ctx context.Context) {
 	c.record.Remedy, c.thorough = c.pair.Remedy, true
 	c.due = time.Now().Add(pace.Jitter(c.tasks.Stretch(task.Pace{Least: partedEvery, Share: partedShare})))
 	if was.Parted == "" {
-		c.Log.Error("fold: the mirror has parted from its origin", "why", result.Parted, "hint", c.pair.Remedy)
+		c.Log.Error("fold: the mirror has diverged from its origin", "why", result.Parted, "hint", c.pair.Remedy)
 	}
 }
 
@@ -246,7 +246,7 @@ func (c *checker) failed(err error) {
 	}
 	c.due = time.Now().Add(pace.Jitter(pause))
 	if isDenial(err) && !wasDenied || c.failures == warnAfter && !wasDenied {
-		c.Log.Warn("fold: this node can't check whether its mirror has parted from its origin",
+		c.Log.Warn("fold: this node can't check whether its mirror has diverged from its origin",
 			"err", err, "hint", c.hint())
 	}
 }

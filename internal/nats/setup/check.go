@@ -169,7 +169,7 @@ func replicaFindings(info *jetstream.StreamInfo) []Finding {
 	f := Finding{Level: Problem, Subject: info.Config.Name, Topic: "servers", Hint: "start the servers that are down, or reconnect them"}
 	switch {
 	case info.Cluster.Leader == "":
-		f.Text = fmt.Sprintf("stream %s has no primary (stream leader)", f.Subject)
+		f.Text = fmt.Sprintf("stream %s has no leader", f.Subject)
 	case len(down) > 0:
 		f.Text = fmt.Sprintf("stream %s has replicas that are offline: %s", f.Subject, strings.Join(down, ", "))
 	default:

@@ -91,7 +91,8 @@ func (b *Bucket) checkParting(ctx context.Context, c *config) (_ []Finding, hasL
 		err = fmt.Errorf("compare the mirror's messages with its origin's: %w", err)
 		return []Finding{root.unchecked(b.stream, "origin", err)}, false
 	case found.Parted != "":
-		return []Finding{b.finding(Problem, "origin", p.Remedy, "has parted from its origin: %s", found.Parted)}, false
+		f := b.finding(Problem, "origin", p.Remedy, "has diverged from its origin: %s", found.Parted)
+		return []Finding{f}, false
 	}
 	return nil, found.Leftovers
 }

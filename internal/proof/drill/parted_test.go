@@ -15,7 +15,7 @@ import (
 // The hub is restored from a backup, and a route is deleted at a revision that the site's mirror has already.
 func TestAMirrorHasParted(t *testing.T) {
 	testkit.Long(t)
-	const backup, remedy = "Back up and restore a bucket", "A mirror has parted"
+	const backup, remedy = "Back up and restore a bucket", "A mirror has diverged"
 	l, store := newLayout(t), t.TempDir()
 	l.put("one:80", "a", "revoked")
 	hub, site := l.host(l.srv), l.host(l.leaves[0])
@@ -38,7 +38,7 @@ func TestAMirrorHasParted(t *testing.T) {
 		t.Error("the node is ready")
 	}
 	head := l.head()
-	l.contains(site.sh("! fold bucket check edge --fix --yes"), "has parted", "fold bucket remove edge")
+	l.contains(site.sh("! fold bucket check edge --fix --yes"), "has diverged", "fold bucket remove edge")
 	if l.head() != head {
 		t.Error("the fix has written to the hub")
 	}

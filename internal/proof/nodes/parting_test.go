@@ -165,7 +165,7 @@ func TestAMirrorThatHasPartedIsFound(t *testing.T) {
 			before := testkit.Value(s.hub.Status(t.Context())).Values()
 			report := testkit.Value(setup.Of(s.js, "edge").Fix(t.Context(), setup.Wanted{MayEvict: true}))
 			after := testkit.Value(s.hub.Status(t.Context())).Values()
-			if report.OK || !strings.Contains(fmt.Sprint(report.Findings), "has parted") || after != before {
+			if report.OK || !strings.Contains(fmt.Sprint(report.Findings), "has diverged") || after != before {
 				t.Errorf("a fix takes the hub from %d to %d messages, and finds %v", before, after, report.Findings)
 			}
 
@@ -242,7 +242,7 @@ func TestAHealthyMirrorCausesNoAlarmAndNoListing(t *testing.T) {
 				}
 			}
 			report := testkit.Value(setup.Of(s.js, "edge").Check(t.Context(), setup.Wanted{}))
-			if strings.Contains(fmt.Sprint(report.Findings), "parted") || report.Has(setup.Unchecked) {
+			if strings.Contains(fmt.Sprint(report.Findings), "diverged") || report.Has(setup.Unchecked) {
 				t.Errorf("a check finds %v", report.Findings)
 			}
 		})

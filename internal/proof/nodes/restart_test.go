@@ -36,7 +36,7 @@ type oldRowsLog struct {
 func (l *oldRowsLog) Write(line []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if strings.Contains(string(line), "fold: starting with old rows") {
+	if strings.Contains(string(line), "fold: starting with stale rows") {
 		l.lines = append(l.lines, string(line))
 	}
 	return len(line), nil

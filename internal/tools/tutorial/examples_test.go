@@ -28,7 +28,7 @@ func TestTunnelRouterIsCopied(t *testing.T) {
 	copyIt, startRouter, startAgent, deleteRoute := steps[1], steps[2], steps[3], steps[4]
 	copyIt.prints = []string{"The buf files have all that fold needs.", "To declare a table..."}
 	sh := play(t, stableDir(t), []step{
-		{commands: `go install -C "$FOLD" ./cmd/fold; export PATH="$GOBIN:$PATH"`},
+		{commands: `go install -C "$FOLD" -tags s3only ./cmd/fold; export PATH="$GOBIN:$PATH"`},
 		copyIt,
 		{commands: "go list -deps -test . >/dev/null"}, // the tests import nothing internal either
 	}, "TMPDIR="+t.TempDir())

@@ -132,7 +132,7 @@ func (u *upgrade) finish() error {
 			return err
 		default: // it may have been broken for long
 			u.notes += fmt.Sprintf("%s depends on this module, and could not be updated: %v\n"+
-				"Mend that, and run go mod tidy there.\n\n", shown(m.path("go.mod")), err)
+				"Fix that, and run go mod tidy there.\n\n", shown(m.path("go.mod")), err)
 		}
 	}
 	if err := u.raiseWorkspace(first.project); err != nil {

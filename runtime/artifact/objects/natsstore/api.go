@@ -155,7 +155,7 @@ func (a api) subjects(ctx context.Context, stream, filter string) (all []string,
 			return nil, err
 		}
 		if c := page.Cluster; c != nil && c.Leader == "" && len(c.Replicas) > 0 {
-			return nil, fmt.Errorf("%w: stream %s has no primary (stream leader)", objects.ErrUnavailable, stream)
+			return nil, fmt.Errorf("%w: stream %s has no leader", objects.ErrUnavailable, stream)
 		}
 		if all = slices.AppendSeq(all, maps.Keys(page.State.Subjects)); len(all) >= page.Total || len(page.State.Subjects) == 0 {
 			return all, nil

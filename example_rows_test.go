@@ -18,7 +18,8 @@ func Example() {
 	ctx, nc, dir, stop := sandbox.Start() // a NATS server, and an empty directory
 	defer stop()
 
-	apply := func(ctx context.Context, c fold.Changes) error { // gets the stored rows, and then each change
+	// apply gets the stored rows, and then each change.
+	apply := func(ctx context.Context, c fold.Changes) error {
 		for _, e := range fold.Events(c, routesv1fold.RouteDesc) {
 			fmt.Println(e.Op, e.Key.Domain, e.New.GetOrigin()) // e.New is nil if the row is gone
 		}
@@ -62,6 +63,26 @@ func ExampleOpen() {
 	fmt.Println(route.GetOrigin(), ok, err)
 	// Output:
 	// web:80 true <nil>
+}
+
+// Read a row locally, and change it with compare-and-swap.
+func Example_readAndWrite() {
+	ctx, db, stop := rowsOpen() // acme has blog.example and shop.example
+	defer stop()
+
+	key := routesv1fold.RouteKey{Tenant: "acme", Domain: "shop.example"}
+	route, ok, err := db.Tables.Route.Get(ctx, key) // a local read, which works while NATS is down
+	fmt.Println(route.GetDomain(), ok, err)
+
+	move := func(r *routesv1.Route, exists bool) (*routesv1.Route, error) {
+		r.Origin = "web-2:80"
+		return r, nil
+	}
+	_, err = db.Tables.Route.Mutate(ctx, key, move) // compare-and-swap, retried after a conflict
+	fmt.Println(err)
+	// Output:
+	// shop.example true <nil>
+	// <nil>
 }
 
 // List the rows under a key prefix.

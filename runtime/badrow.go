@@ -39,8 +39,7 @@ func (b *Builder) startRecovering(ctx context.Context) (*Fold, error) {
 		b.reachLog(ctx)
 	}
 	f, err := b.start(ctx)
-	if err != nil {
-		record.End(record.Before.Dying(false))
+	if err != nil { // the record counts this run as a death
 		if cause := ctx.Err(); cause != nil && !errors.Is(err, cause) { // see followContext
 			err = fmt.Errorf("%w: %w", cause, err)
 		}

@@ -49,9 +49,8 @@ func (f *Fold) expectRenderers() {
 	s.saved, s.awaited = s.ranBefore, s.ranBefore
 	go func() { // a first load has no time limit, and Render is called after it
 		loaded := func(s *follower.Status) (bool, error) { return s.Resumed || s.Hydrated, nil }
-		if f.follower.WaitFor(f.running, 0, loaded) == nil {
-			s.endGrace(f.running, 0)
-		}
+		_ = f.follower.WaitFor(f.running, 0, loaded) // a fold that waits for a permit may go on later
+		s.endGrace(f.running, 0)
 	}()
 }
 
@@ -100,9 +99,12 @@ func (s *renderers) add(r *renderer) {
 
 func (s *renderers) remove(r *renderer) {
 	s.update(func() {
-		s.awaited, s.ended = max(s.awaited, len(s.all)), s.ended+1
 		s.all = slices.DeleteFunc(s.all, func(other *renderer) bool { return other == r })
-		go s.endGrace(r.fold.running, s.ended)
+		replaces := func(other *renderer) bool { return slices.Equal(other.tables, r.tables) }
+		if !slices.ContainsFunc(s.all, replaces) {
+			s.awaited, s.ended = max(s.awaited, len(s.all)+1), s.ended+1
+			go s.endGrace(r.fold.running, s.ended)
+		}
 	})
 }
 

@@ -47,7 +47,8 @@ type StartPlan struct {
 	// Guard keeps replaced values from the hooks, since one may have ended the process.
 	Guard bool
 	// HideLastGood makes Guard also keep back a stored row whose newer value a function of Follow rejects. Most deaths
-	// have nothing to do with such a row, and the table should go on serving it. So only every second guard does that.
+	// have nothing to do with such a row, and the table should go on serving it. So only every second careful start
+	// does that.
 	HideLastGood bool
 }
 
@@ -56,8 +57,12 @@ func (h StartHistory) Plan() StartPlan {
 	if n := h.Died + h.Closed; n == 0 || n%carefulEvery != 0 {
 		return StartPlan{}
 	}
-	guard := h.Died > 0 && !h.Followed // otherwise the hooks are known to survive the stored rows
-	return StartPlan{CatchUp: true, Audit: h.Died > 0, Guard: guard, HideLastGood: guard && h.Died%2 == 0}
+	if h.Died == 0 {
+		return StartPlan{CatchUp: true}
+	}
+	// The hooks of a run that has followed the bucket have survived the stored rows, though maybe not the backlog.
+	second := h.Died%2 == 0
+	return StartPlan{CatchUp: true, Audit: true, Guard: second || !h.Followed, HideLastGood: second && !h.Followed}
 }
 
 // Dying returns the history after one more run, which fails or dies in its start or soon afterwards.

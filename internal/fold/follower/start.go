@@ -56,8 +56,9 @@ func (f *Follower) reportToStart(s *Status) {
 	repairing, refusal := s.Phase == machine.PhaseRepairing, isRefusal(s.WatchErr)
 	r := start.Report{
 		Refusal: refusal, Answer: s.watch != nil || s.queued || repairing || faultOf(s.WatchErr) != "",
-		Rebuilding: repairing && f.cfg.Deriver != nil, Auditing: f.late.audited.Load() && f.draft.Settled >= f.goal,
-		Head: s.Head, Stopped: s.Phase == machine.PhaseStopped, Err: s.Err,
+		Rebuilding: repairing && f.cfg.Deriver != nil,
+		Auditing:   f.late.audited.Load() && s.Settled < f.goal && f.draft.Settled >= f.goal,
+		Head:       s.Head, Stopped: s.Phase == machine.PhaseStopped, Err: s.Err,
 	}
 	if s.Phase == machine.PhaseWaiting && (refusal || errors.Is(s.WatchErr, kv.ErrBucketNotFound)) {
 		r.Blocked = s.WatchErr

@@ -56,7 +56,12 @@ type record struct {
 	Parted   string `json:"parted,omitempty"`
 	Key      string `json:"key,omitempty"`
 	Remedy   string `json:"remedy,omitempty"`
+	// Unsure has the longest pauses since Compared whose last message the origin no longer had.
+	Unsure unsure `json:"unsure,omitzero"`
 }
+
+// unsure is an array, so that records can be compared. Its unused elements are zero.
+type unsure [mostPauses]pause
 
 // checker is the task of a tracker.
 type checker struct {
@@ -73,9 +78,6 @@ type checker struct {
 
 	due      time.Time // of the next comparison, or zero if there is no reason for one
 	thorough bool      // that one begins at record.Compared
-
-	// unsure has the longest pauses since record.Compared whose last message the origin no longer had.
-	unsure []pause
 }
 
 // Start adds the task that compares the mirror. On a bucket that is no mirror it sends no request.
@@ -114,7 +116,7 @@ func (c *checker) attempt(ctx context.Context) (task.Next, error) {
 	if (r.routine && calm || brief) && c.hasOtherMessage(ctx, r.pauses, received) || brief && c.hasLaterMessage(ctx) {
 		r.doubt, r.thorough = true, true
 	} else if brief {
-		c.record.Compared, c.unsure = c.record.Checked, nil
+		c.record.Compared, c.record.Unsure = c.record.Checked, unsure{}
 	}
 	c.thorough = c.thorough || r.thorough || len(r.asked) > 0
 	if r.doubt {
@@ -165,13 +167,13 @@ func (c *checker) hasOtherMessage(ctx context.Context, pauses []pause, received 
 	}
 	var seen protocol.LogSeen
 	for _, p := range pauses {
-		theirs, err := versionOf(c.pair.Origin.EntryFrom(ctx, p.after.Revision))
+		theirs, err := versionOf(c.pair.Origin.EntryFrom(ctx, p.After.Revision))
 		if err != nil {
 			return true // a comparison is repeated until it succeeds
 		}
-		if theirs.Version.Seq() != p.after.Revision {
-			c.unsure = keepLongest(c.unsure, p)
-		} else if theirs.UnixNano != p.after.UnixNano {
+		if theirs.Version.Seq() != p.After.Revision {
+			c.record.Unsure = unsure(keepLongest(c.record.Unsure[:], p))
+		} else if theirs.UnixNano != p.After.UnixNano {
 			seen.Samples = append(seen.Samples, protocol.SampleDiffers)
 		}
 	}
@@ -185,9 +187,9 @@ func (c *checker) hasOtherMessage(ctx context.Context, pauses []pause, received 
 // hasLaterMessage settles the pauses that the routine check could not. It reports whether the origin has a message that
 // was written after one of them, at a revision before it. The mirror has skipped that message.
 func (c *checker) hasLaterMessage(ctx context.Context) bool {
-	return slices.ContainsFunc(c.unsure, func(p pause) bool {
-		theirs, err := lateMessage(ctx, c.pair.Origin, p.after.Revision, 1)
-		return err != nil || theirs.UnixNano > p.after.UnixNano
+	return slices.ContainsFunc(c.record.Unsure[:], func(p pause) bool {
+		theirs, err := lateMessage(ctx, c.pair.Origin, p.After.Revision, 1)
+		return err != nil || theirs.UnixNano > p.After.UnixNano
 	})
 }
 
@@ -208,7 +210,7 @@ func (c *checker) compare(ctx context.Context) {
 	c.record.Checked, c.record.Parted, c.record.Remedy = result.Mark, result.Parted, ""
 	c.record.Key = result.Key
 	if from <= was.Compared || result.Mark < was.Compared {
-		c.record.Compared, c.unsure = result.Mark, nil
+		c.record.Compared, c.record.Unsure = result.Mark, unsure{}
 	}
 	if result.Parted == "" {
 		if was.Parted != "" {

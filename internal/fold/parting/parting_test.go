@@ -309,13 +309,16 @@ func TestAWaitAfterManyWritesListsNothing(t *testing.T) {
 }
 
 func TestAWaitAfterManyWritesFindsALossBehindAnOverwrittenMessage(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "mirror.json")
 	inWorld(t, func(t *testing.T, w *world) {
-		node := w.start("", 0)
+		node := w.start(file, 0)
 		w.write(3 * mostListed)
 		last := len(w.origin.messages)
 		w.cut()
 		w.origin.messages[last-1] = w.origin.messages[last] // the origin no longer has that revision
 		routine(node)
+		node = w.start(file, 0)
+		w.write(3 * mostListed)
 		if before, after := node.State(), node.Ask(t.Context()); before.Parted != "" || after.Parted == "" {
 			t.Errorf("the state is %+v before the wait, and %+v after it; want a difference only then", before, after)
 		}

@@ -72,14 +72,14 @@ type reasons struct {
 
 // pause is a time without writes.
 type pause struct {
-	after  kv.Sample
-	length time.Duration
+	After  kv.Sample     `json:"after"`
+	Length time.Duration `json:"length"`
 }
 
 // keepLongest adds a pause, and keeps the mostPauses longest.
 func keepLongest(all []pause, p pause) []pause {
 	all = append(all, p)
-	slices.SortFunc(all, func(a, b pause) int { return cmp.Compare(b.length, a.length) })
+	slices.SortFunc(all, func(a, b pause) int { return cmp.Compare(b.Length, a.Length) })
 	return all[:min(len(all), mostPauses)]
 }
 

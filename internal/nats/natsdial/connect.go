@@ -195,6 +195,9 @@ func (s *socket) Read(p []byte) (int, error) {
 	if s.shaken && !s.up { // the read loop runs only after a handshake that succeeded
 		s.up = true
 		s.link.failures.connected()
+		if d, ok := s.link.inner.(*dialer); ok {
+			d.forgetSilentAddresses()
+		}
 		if s.link.first.running() {
 			s.link.first.end()
 		}

@@ -92,7 +92,7 @@ func (d *dialer) Dial(network, address string) (net.Conn, error) {
 	return c, nil
 }
 
-// forgetSilentAddresses is called when a server greets. The link is then fast enough, so the addresses that did not
+// forgetSilentAddresses is called after a handshake. The link is then fast enough, so the addresses that did not
 // answer are down or unreachable, and need no longer limit.
 func (d *dialer) forgetSilentAddresses() {
 	for address := range d.slow.Range {
@@ -143,9 +143,6 @@ func (c *conn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	if n > 0 {
 		c.mu.Lock()
-		if !c.greeted {
-			c.dialer.forgetSilentAddresses()
-		}
 		now := time.Now()
 		if now.Sub(c.lastRead) > c.dialer.silence/12 && !c.closed { // so that check does not wake an idle process
 			c.timer.Reset(c.dialer.silence * 2 / 3)

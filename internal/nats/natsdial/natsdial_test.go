@@ -77,7 +77,7 @@ func (addresses) Dial(network, address string) (net.Conn, error) {
 	}).Dial(network, address)
 }
 
-func TestASilentAddressGetsNoMoreTimeOnceAnotherHasGreeted(t *testing.T) {
+func TestASilentAddressGetsNoMoreTimeOnceAnotherHasConnected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := nats.GetDefaultOptions()
 		o.CustomDialer = addresses{}
@@ -87,7 +87,8 @@ func TestASilentAddressGetsNoMoreTimeOnceAnotherHasGreeted(t *testing.T) {
 		began := time.Now()
 		for _, address := range []string{"silent", "up", "silent"} {
 			c, _ := o.CustomDialer.Dial("tcp", address) // a pipe does not fail
-			_, _ = c.Read(make([]byte, 1))
+			s := &socket{Conn: c, link: &link{inner: o.CustomDialer}, shaken: address == "up"}
+			_, _ = s.Read(make([]byte, 1))
 			_ = c.Close()
 		}
 		if took := time.Since(began); took != 2*defaultGreeting {

@@ -129,11 +129,11 @@ func (api API) UpdateStream(ctx context.Context, stream string, changes map[stri
 		d.UseNumber()
 		return d.Decode(&info)
 	}
-	if err := read(); err != nil {
-		return err
-	}
-	maps.Copy(info.Config, changes)
 	for tries := 0; ; tries++ {
+		if err := read(); err != nil { // each time, so that a retry does not undo another's change
+			return err
+		}
+		maps.Copy(info.Config, changes)
 		err := api.Request(ctx, "STREAM.UPDATE."+stream, info.Config, nil)
 		if err == nil {
 			break

@@ -66,7 +66,7 @@ var specs = [...]spec{
 		description: "The permit for the nodes of bucket ", maxBytes: 64 << 10,
 	},
 	Turns: {
-		suffix: "-turns", feature: "artifacts", purpose: "the turns to download an artifact",
+		suffix: "-turns", feature: "artifacts", purpose: "the download slots for artifacts",
 		description: "The turns to download the artifacts of bucket ", maxBytes: 64 << 10,
 	},
 	Manifests: {

@@ -21,6 +21,7 @@ const (
 	endsInLoad      = "in Load"
 	endsOnLastGood  = "in Follow, on a row whose newer value it rejects"
 	endsInApply     = "in Apply"
+	endsInBacklog   = "in Apply, after commits that are not durable"
 	endsAtOnce      = "right after the start"
 	endsAfterAWhile = "after it has caught up, but before that is durable"
 	endsWithClose   = "with Close"
@@ -57,6 +58,8 @@ func (s crashLoopState) start(forge crashLoopForge) crashLoopState {
 	case s.ends == endsOnLastGood && !plan.HideLastGood, s.ends == endsIfSlow && plan != badrow.StartPlan{},
 		s.ends == endsInLoad && !plan.Guard, s.ends == endsInApply && !plan.Guard:
 		s.history = s.history.Dying(false)
+	case s.ends == endsInBacklog && !plan.Guard:
+		s.history = s.history.Dying(!plan.CatchUp)
 	case s.ends == endsIfSlow, plan.CatchUp && (plan.Audit || !s.purged):
 		s.well = true
 	case s.ends == endsWithClose:
@@ -78,7 +81,7 @@ func crashLoopModel(forge crashLoopForge) modelcheck.Model[crashLoopState, strin
 			for _, ends := range []string{endsInLoad, endsOnLastGood, endsInApply, endsAtOnce, endsIfSlow} {
 				first = append(first, state{history: before, ends: ends, purged: purged})
 			}
-			for _, ends := range []string{endsInLoad, endsInApply, endsAtOnce, endsAfterAWhile} {
+			for _, ends := range []string{endsInLoad, endsInApply, endsInBacklog, endsAtOnce, endsAfterAWhile} {
 				first = append(first, state{history: before.Dying(true), ends: ends, purged: purged})
 			}
 		}

@@ -88,6 +88,8 @@ func findMassDelete(s *inspection) {
 			}
 			if c := t.MassChange; c != nil && s.now.Sub(c.Last) < recentFor { // the journal is newer than a backup
 				hint = massChangeHint(c, s.Store.Path)
+			} else if t.ChangedHour > 0 && d.FirstRevision != 0 { // the journal has these deletes
+				hint = massChangeHint(&MassChange{}, s.Store.Path)
 			}
 			s.add(hint, "%d keys of table %s deleted since %s", d.Removed, t.Name, d.Since.UTC().Format(time.RFC3339))
 		}

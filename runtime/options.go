@@ -128,7 +128,8 @@ type Options struct {
 	// StateStuck; default 10 s. The call is not interrupted.
 	StuckAfter time.Duration
 	// MassDeleteAt is the number of rows whose loss within a minute logs a warning and sets TableStatus.MassDelete;
-	// default 1000. The threshold drops to a tenth if they were at least half of the table, unless sessions own them.
+	// default 1000. The threshold drops to a tenth if they were at least half of the table, and to a fiftieth if
+	// they were all of it, unless sessions own them.
 	// With a journal, a loss of less than half counts only if the rows were old. The deletes are still applied.
 	MassDeleteAt uint64
 	// Journal keeps the values that the fold replaces, so that changes can be listed and reverted, and turns on

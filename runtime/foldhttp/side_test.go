@@ -43,7 +43,7 @@ func TestSideFailuresShowOnce(t *testing.T) {
 	wantAnswer(t, s, "/readyz", 200, "")
 	wantProblems(t, f, "FoldSideFailing: download", "FoldSideFailing: erase", "FoldSideFailing: heartbeats", "FoldSideFailing: mirror",
 		"FoldSideFailing: permit", "FoldSideFailing: render", "FoldSideFailing: settings", "FoldSideFailing: size",
-		"FoldNotInFleet", "FoldExportOld")
+		"FoldSideFailing: store", "FoldNotInFleet", "FoldExportOld")
 
 	f.ReportFleet(runtime.FleetStatus{})
 	f.ReportArtifact(time.Now(), 7, false)

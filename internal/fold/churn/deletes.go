@@ -69,7 +69,8 @@ func (w *Watch) isMassDelete(now time.Time) bool {
 	half := lost >= max(uint64(w.size), 1)
 	switch {
 	case lost < w.cfg.DeletesAt:
-		return half && !w.cfg.Owned && lost >= w.cfg.DeletesAt/10
+		emptied := w.size == 0 && lost >= max(w.cfg.DeletesAt/50, minRows)
+		return !w.cfg.Owned && (emptied || half && lost >= w.cfg.DeletesAt/10)
 	case half || !w.cfg.Noted:
 		return true
 	}

@@ -53,6 +53,7 @@ func (f *Follower) checkHydrated() {
 	if fn := f.cfg.Events.BeforeHydrated; fn != nil {
 		fn()
 	}
+	f.updateStartAudit() // this commit may have made it due
 	f.draft.Hydrated = true
 	f.updateStatus() // a slow callback must not delay WaitHydrated
 	f.stepStart(e)   // only now may Open return

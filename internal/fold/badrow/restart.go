@@ -18,8 +18,8 @@ import (
 // marker, if a hook ends the process, or if the program starts at once. So a file beside the store counts these runs.
 //
 // A run ends early if its start fails, or if it ends within 30 s without Close or before it has caught up. After every
-// third early end in a row, the next start is a careful one. All others are ordinary, because a careful start can
-// take much longer than a supervisor allows.
+// third early end in a row, or every sixth if the last run had followed the bucket, the next start is a careful one.
+// All others are ordinary, because a careful start can take much longer than a supervisor allows.
 
 const (
 	// early is how long after its start the end of a process counts.
@@ -54,15 +54,15 @@ type StartPlan struct {
 
 // Plan returns how to start after these runs.
 func (h StartHistory) Plan() StartPlan {
-	if n := h.Died + h.Closed; n == 0 || n%carefulEvery != 0 {
+	n := h.Died + h.Closed
+	second := n%(2*carefulEvery) == 0
+	switch {
+	case n == 0, n%carefulEvery != 0, h.Followed && !second:
 		return StartPlan{}
-	}
-	if h.Died == 0 {
+	case h.Died == 0:
 		return StartPlan{CatchUp: true}
 	}
-	// The hooks of a run that has followed the bucket have survived the stored rows, though maybe not the backlog.
-	second := h.Died%2 == 0
-	return StartPlan{CatchUp: true, Audit: true, Guard: second || !h.Followed, HideLastGood: second && !h.Followed}
+	return StartPlan{CatchUp: true, Audit: true, Guard: true, HideLastGood: second && !h.Followed}
 }
 
 // Dying returns the history after one more run, which fails or dies in its start or soon afterwards.

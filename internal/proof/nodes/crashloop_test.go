@@ -97,7 +97,7 @@ func TestAProgramThatDiesOnAStoredRowComesBack(t *testing.T) {
 	for name, correct := range corrections {
 		t.Run(name, func(t *testing.T) {
 			inItemWorld(t, kvtest.Options{}, func(t *testing.T, w *itemWorld) {
-				const most = 4 // so the fifth start has the correction
+				const most = 5 // so the sixth start has the correction
 				rev := w.storeBadRow()
 				w.die(w.open()) // the crash that calls for the correction
 				want := correct(w, rev)
@@ -168,7 +168,7 @@ func TestOnlyALoopOfEarlyDeathsDelaysAStartAtOnce(t *testing.T) {
 		"late deaths":            {down, time.Minute, []time.Duration{0, 0, 0, 0, 0, 0}},
 		"NATS does not answer":   {down, time.Second, []time.Duration{0, 0, 0, noAnswer, 0, 0, noAnswer}},
 		"the rows take long":     {[]kvtest.Fault{slow}, time.Second, []time.Duration{0, 0, 0, limit, 0, 0, limit}},
-		"each run has caught up": {[]kvtest.Fault{slow}, 22 * time.Second, []time.Duration{0, 0, 0, limit, 0}},
+		"each run has caught up": {[]kvtest.Fault{slow}, 22 * time.Second, []time.Duration{0, 0, 0, 0, 0, 0, limit, 0}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inItemWorld(t, kvtest.Options{}, func(t *testing.T, w *itemWorld) {

@@ -7,7 +7,7 @@ import (
 	"unicode/utf8"
 )
 
-// MaxAuthor is the length of the longest author label, in bytes.
+// MaxAuthor limits an author label, in bytes.
 const MaxAuthor = 128
 
 // CheckAuthor returns an error unless a label can be written as it is.

@@ -145,3 +145,13 @@ func TestAFunctionThatHasEndedConfirmsNoChange(t *testing.T) {
 		testkit.Value(w.waitFor("1 applied"))
 	})
 }
+
+func TestAFunctionThatIsReplacedHoldsUpNoWait(t *testing.T) {
+	inVirtualWorld(t, func(w *world) {
+		n := w.node("agent", nodeConfig{})
+		w.render(n)
+		ctx, stop := context.WithCancel(w.ctx)
+		_ = n.Render(ctx, func(context.Context, *runtime.Snapshot) error { stop(); return nil }, ft.RouteDesc)
+		testkit.Value(w.waitFor("1 applied"))
+	})
+}

@@ -94,7 +94,8 @@ func (r *Reader) readFolder(path string) {
 	if err != nil {
 		r.unreadable(path, err)
 	}
-	isVolume := slices.ContainsFunc(entries, func(e os.DirEntry) bool { return e.Name() == "..data" }) // a ConfigMap's
+	// Kubernetes mounts a ConfigMap as links into the folder ..data.
+	isVolume := slices.ContainsFunc(entries, func(e os.DirEntry) bool { return e.Name() == "..data" })
 	for _, e := range entries {
 		inner := filepath.Join(path, e.Name())
 		switch {

@@ -14,7 +14,7 @@ import (
 // write that precedes a committed one, and not between the first change of a repair and the end of the catch-up after
 // it.
 
-// consistency tracks that.
+// consistency tracks whether the rows are consistent.
 type consistency struct {
 	// phase is odd while the rows may be inconsistent. It changes before such a commit begins, so a reader that finds
 	// one even value before and after it takes a snapshot has a consistent one.

@@ -32,7 +32,7 @@ type Entry struct {
 	Drops bool
 	// OldErased is true for a Repaired entry whose Old is left out, since the key may have had a purge marker.
 	OldErased bool
-	// Author is the label of the write, or "".
+	// Author names the writer. It is empty if the write had no label.
 	Author string
 }
 

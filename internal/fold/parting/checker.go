@@ -42,7 +42,7 @@ type Config struct {
 	File string
 	// Strict sets State.Awaited until the first comparison, or until the node has warned that it can make none.
 	Strict bool
-	// Scoped is true if the node receives only some keys, so that it can't see the pauses in the writes.
+	// Scoped disables the spot check of a wait. A node that receives only some keys can't see the pauses in the writes.
 	Scoped bool
 	Log    *slog.Logger
 }
@@ -110,13 +110,8 @@ func (c *checker) attempt(ctx context.Context) (task.Next, error) {
 	if r.rewound {
 		c.record.Compared, c.record.Checked = 0, 0
 	}
-	calm := c.due.IsZero() && !r.doubt && info.Connected
-	unlisted := min(received-min(c.record.Compared, received), max(info.Messages, received-min(info.Last, received)))
-	brief := len(r.asked) > 0 && calm && !c.Scoped && c.pair != nil && unlisted > mostListed
-	if (r.routine && calm || brief) && c.hasOtherMessage(ctx, r.pauses, received) || brief && c.hasLaterMessage(ctx) {
+	if c.due.IsZero() && !r.doubt && info.Connected && c.spotCheckFails(ctx, &r, info, received) {
 		r.doubt, r.thorough = true, true
-	} else if brief {
-		c.record.Compared, c.record.Unsure = c.record.Checked, unsure{}
 	}
 	c.thorough = c.thorough || r.thorough || len(r.asked) > 0
 	if r.doubt {
@@ -157,6 +152,21 @@ func (c *checker) schedule(info kv.LogInfo) {
 	if at := time.Now().Add(jitter.Below(spread + 1)); c.due.IsZero() || !isWaiting && at.Before(c.due) {
 		c.due = at
 	}
+}
+
+// spotCheckFails runs the routine check if that is due. If a wait would have to list many messages, it checks the
+// pauses instead, and counts those messages as compared. It reports whether a full comparison is needed.
+func (c *checker) spotCheckFails(ctx context.Context, r *reasons, info kv.LogInfo, received uint64) bool {
+	written := received - min(c.record.Compared, received)
+	stored := max(info.Messages, received-min(info.Last, received)) // info may be older than the last messages
+	if len(r.asked) == 0 || c.Scoped || c.pair == nil || min(written, stored) <= mostListed {
+		return r.routine && c.hasOtherMessage(ctx, r.pauses, received)
+	}
+	if c.hasOtherMessage(ctx, r.pauses, received) || c.hasLaterMessage(ctx) {
+		return true
+	}
+	c.record.Compared, c.record.Unsure = c.record.Checked, unsure{}
+	return false
 }
 
 // hasOtherMessage is the routine check. It reports whether the origin has another message before one of the pauses.

@@ -9,7 +9,7 @@ import (
 // This file has the decisions about a function of Render: whether it has loaded a change, and whether it must be called
 // although the tables may not be consistent.
 
-// Position is a settled revision. Epoch changes when a repair takes over, since it may switch to another log.
+// Position identifies a settled revision. A repair increments Epoch, because it may switch to a re-created bucket.
 type Position struct{ Epoch, Settled uint64 }
 
 // RenderCalls tracks the snapshots of one function. The zero value means that it has not been called.
@@ -79,12 +79,10 @@ type RenderWait struct {
 	Waited time.Duration
 	// Applied counts the updates that were committed meanwhile, and Backlog is the most that were pending.
 	Applied, Backlog uint64
-	// First is true if the function has not been called. Replaces is true if an earlier process has called it, so that
-	// what it builds probably exists.
-	First, Replaces bool
-	// Repairing is true during a repair or a first load, and CutOff while the fold has no watch, or its mirror
-	// has no origin.
-	Repairing, CutOff bool
+	First            bool // the function has not been called yet
+	Replaces         bool // an earlier process has called it, so its output probably exists
+	Repairing        bool // a repair or a first load is running
+	CutOff           bool // the fold has no watch, or its mirror has lost its origin
 }
 
 // RenderAnyway reports whether waiting longer would starve the function. A backlog ends by itself, however long it is.

@@ -4,11 +4,10 @@ import "github.com/typedfold/fold/runtime/kv"
 
 // Commit describes a commit of a bucket's updates.
 type Commit struct {
-	// Before is the settled revision before it, and Delivered the watch's own at the commit's last update.
-	Before, Delivered uint64
-	// ReplacedAt is the highest revision that replaces a value which this commit or an earlier one has omitted.
-	ReplacedAt uint64
-	Cursor     uint64
+	Before     uint64 // the fold's settled revision before the commit
+	Delivered  uint64 // the watch's settled revision at the commit's last update
+	ReplacedAt uint64 // the revision of the newest correction of a value that the fold has omitted
+	Cursor     uint64 // the cursor after the commit
 }
 
 // Settled returns the settled revision after the commit. An omitted value counts like one that the watch has skipped.
@@ -34,7 +33,7 @@ type Skip struct {
 	Routine bool
 }
 
-// Doubt is what a fold has to do about a Skip.
+// Doubt tells a fold how to recover from a Skip.
 type Doubt struct {
 	// Why has the reasons for an audit, and Urgent means that it should not wait for its interval.
 	Why    kv.AuditReason

@@ -17,7 +17,7 @@ import (
 	"time"
 )
 
-// Stage is how far a start has come. A fold is ready in the last two.
+// Stage describes the progress of a start. A fold is ready when it is Stale or CaughtUp.
 type Stage uint8
 
 // The stages, in the order in which a start can pass them.
@@ -29,9 +29,9 @@ const (
 	CaughtUp
 )
 
-// Time is counted in ticks, so that a process which is suspended or gets little CPU does not blame the server.
+// The limits count ticks instead of wall-clock time, so they don't run out while the process is suspended or throttled.
 const (
-	// TickEvery is the time that one Tick stands for.
+	// TickEvery sets the interval between two Tick events.
 	TickEvery = 50 * time.Millisecond
 	// BacklogLimit is how long Open waits for a backlog.
 	BacklogLimit = 5 * time.Second

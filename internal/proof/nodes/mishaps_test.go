@@ -26,7 +26,7 @@ func TestANodeFollowsItsOwnBucketOnceThatIsBack(t *testing.T) {
 		db := s.open(t.TempDir(), nil, func(c *fold.Config) { c.BucketName = "hub" })
 		volume := filepath.Join(t.TempDir(), "volume")
 		restart := func(meanwhile func() error) {
-			s.server.Stop()
+			s.stopServer()
 			testkit.Must(t, errors.Join(meanwhile(), s.server.Restart()))
 			time.Sleep(10 * time.Second)
 		}

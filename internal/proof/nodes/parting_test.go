@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
@@ -100,10 +101,17 @@ func (s *site) strict(name, dir string) *itemDB {
 	return s.open(dir, nil, fold.Join(name, nil), fold.StrictReadiness())
 }
 
+// stopServer lets the nodes' requests finish first. A server that shuts down sleeps while it holds a lock, and virtual
+// time stands still if a request to create a consumer waits for that lock.
+func (s *site) stopServer() {
+	synctest.Wait()
+	s.server.Stop()
+}
+
 // cut makes the hub lose the writes of lost, after the mirror has copied them.
 func (s *site) cut(lost func()) {
 	restart := func(meanwhile func()) {
-		s.server.Stop()
+		s.stopServer()
 		meanwhile()
 		testkit.Must(s.t, s.server.Restart())
 		time.Sleep(10 * time.Second)

@@ -25,8 +25,10 @@ var (
 var (
 	connectionFlags = [][]string{
 		{"server"}, {"context"}, {"no-context"}, {"js-domain", "domain"}, {"creds"}, {"nkey"}, {"user"},
-		{"inbox-prefix"}, {"tlsca"}, {"tlscert"}, {"tlskey"}, {"tlsfirst"},
+		{"inbox-prefix"}, {"tlsca"}, {"tlscert"}, {"tlskey"}, {"tlsfirst"}, {"js-api-prefix"},
 	}
+	// apiFlags say where the JetStream API is. A command takes only one of them.
+	apiFlags = []string{"js-domain", "domain", "js-api-prefix"}
 	// --token is left out: to the nats command it is a credential, so it may hold one by mistake.
 	dataFlags = [][]string{{"bucket"}, {"schema"}, {"empty-put-is-tombstone"}, {"fencing-token"}}
 )
@@ -101,7 +103,11 @@ func (p *program) direct(command string) string {
 	}
 	for _, names := range flags {
 		given := slices.IndexFunc(names, p.running.Flags().Changed)
-		present := slices.ContainsFunc(names, func(name string) bool { return slices.Contains(words, "--"+name) })
+		rivals := names
+		if slices.Contains(apiFlags, names[0]) {
+			rivals = apiFlags
+		}
+		present := slices.ContainsFunc(rivals, func(name string) bool { return slices.Contains(words, "--"+name) })
 		if given < 0 || present {
 			continue
 		}

@@ -27,6 +27,7 @@ type natsContext struct {
 	login
 	URL, Password, CA, Cert, Key string
 	Domain                       string `json:"jetstream_domain"`
+	APIPrefix                    string `json:"jetstream_api_prefix"`
 	InboxPrefix                  string `json:"inbox_prefix"`
 	TLSFirst                     bool   `json:"tls_first"`
 }

@@ -18,7 +18,7 @@ import (
 // serverFlags configure the NATS connection. Secrets come from the environment, a file or the URL, and have no flags.
 type serverFlags struct {
 	server, context, creds, nkey, user, domain string
-	ca, cert, certKey, inboxPrefix             string
+	ca, cert, certKey, inboxPrefix, apiPrefix  string
 	tlsFirst, noContext                        bool
 	// emptyPutIsTombstone is a flag of the verbs that read keys.
 	emptyPutIsTombstone bool
@@ -42,6 +42,7 @@ func (f *serverFlags) add(c *cobra.Command) {
 	flags.StringVar(&f.inboxPrefix, "inbox-prefix", "", "`prefix` of reply subjects, instead of _INBOX")
 	flags.StringVar(&f.domain, "domain", "", "JetStream `domain` (default $NATS_DOMAIN)")
 	flags.StringVar(&f.domain, "js-domain", "", "JetStream `domain`, the same as --domain")
+	flags.StringVar(&f.apiPrefix, "js-api-prefix", "", "`prefix` of the JetStream API, if another account exports it")
 }
 
 // options takes each setting from the flags, else from the environment, else from the context.
@@ -53,12 +54,16 @@ func (f *serverFlags) options(env func(string) string) (natskv.ConnectOptions, e
 	o := natskv.ConnectOptions{
 		URL:         cmp.Or(f.server, env("NATS_URL"), c.URL, nats.DefaultURL),
 		Name:        "fold-cli",
-		Domain:      cmp.Or(f.domain, env("NATS_DOMAIN"), c.Domain),
+		Domain:      cmp.Or(f.domain, env("NATS_DOMAIN")),
+		APIPrefix:   f.apiPrefix,
 		CAFile:      cmp.Or(f.ca, env("NATS_CA"), c.CA),
 		CertFile:    cmp.Or(f.cert, env("NATS_CERT"), c.Cert),
 		KeyFile:     cmp.Or(f.certKey, env("NATS_KEY"), c.Key),
 		TLSFirst:    f.tlsFirst || c.TLSFirst,
 		InboxPrefix: cmp.Or(f.inboxPrefix, c.InboxPrefix),
+	}
+	if o.Domain == "" && o.APIPrefix == "" { // they exclude each other, so either replaces both of the context
+		o.Domain, o.APIPrefix = c.Domain, c.APIPrefix
 	}
 	l := cmp.Or(
 		login{Creds: f.creds, NKey: f.nkey, User: f.user},

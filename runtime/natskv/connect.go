@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/nats/natsdial"
 	"github.com/typedfold/fold/internal/sys/backoff"
 )
@@ -48,6 +49,9 @@ type ConnectOptions struct {
 	Name string
 	// Domain is the JetStream domain; "" is the server's own.
 	Domain string
+	// APIPrefix is the prefix under which the user's account imports the JetStream API of another, as for
+	// jetstream.NewWithAPIPrefix. It can't be combined with Domain.
+	APIPrefix string
 	// Background makes Connect succeed even if no server is reachable, and retry indefinitely in the background.
 	// Connect then returns within 250 ms.
 	Background bool
@@ -76,7 +80,7 @@ func (o ConnectOptions) Validate() error {
 	case len(o.InboxPrefix) > 255 || strings.ContainsAny(o.InboxPrefix, notInSubject) || o.InboxPrefix != "" && strings.Contains("."+o.InboxPrefix+".", ".."):
 		return fmt.Errorf("inbox prefix %.64q: want a subject of at most 255 bytes without wildcards, such as _INBOX_app", o.InboxPrefix)
 	}
-	return nil
+	return jsapi.Validate(o.Domain, o.APIPrefix)
 }
 
 // ConnectHooks holds optional callbacks. They run on the connection's goroutine and must not block.
@@ -90,9 +94,8 @@ type ConnectHooks struct {
 type Conn struct {
 	about    string                // the options without secrets
 	secret   func() ConnectOptions // a closure, so that printing a Conn cannot reveal secrets
-	domain   string
-	borrowed *nats.Conn    // set by FromConn; owned by the caller
-	dial     chan struct{} // cancellable lock, held while dialing or shutting down
+	borrowed *nats.Conn            // set by FromConn; owned by the caller
+	dial     chan struct{}         // cancellable lock, held while dialing or shutting down
 	active   atomic.Pointer[session]
 }
 
@@ -103,7 +106,7 @@ type session struct {
 
 // NewConn returns an unconnected Conn. Call [Conn.Connect] to connect it.
 func NewConn(o ConnectOptions) *Conn {
-	c := &Conn{about: o.String(), secret: func() ConnectOptions { return o }, domain: o.Domain, dial: make(chan struct{}, 1)}
+	c := &Conn{about: o.String(), secret: func() ConnectOptions { return o }, dial: make(chan struct{}, 1)}
 	c.dial <- struct{}{}
 	return c
 }
@@ -153,13 +156,8 @@ func (c *Conn) attach(nc *nats.Conn) error {
 	if nc == nil || nc == c.borrowed && natsdial.Status(nc) == nats.CLOSED {
 		return fmt.Errorf("connect: the connection is closed: %w", ErrNotConnected)
 	}
-	var js jetstream.JetStream
-	var err error
-	if c.domain != "" {
-		js, err = jetstream.NewWithDomain(nc, c.domain)
-	} else {
-		js, err = jetstream.New(nc)
-	}
+	o := c.secret()
+	js, err := jsapi.New(nc, o.Domain, o.APIPrefix)
 	if err != nil {
 		return fmt.Errorf("connect: jetstream: %w", err)
 	}

@@ -155,9 +155,7 @@ func (e *lostError) Unwrap() error { return e.err }
 // checkCommand returns a call of fold bucket check for a stream's bucket, in backquotes.
 func (a api) checkCommand(stream string, flags ...string) string {
 	words := append([]string{"fold bucket check", strings.TrimPrefix(stream, streamPrefix)}, flags...)
-	if domain := jsapi.Domain(a.prefix); domain != "" {
-		words = append(words, "--domain", domain)
-	}
+	words = append(words, jsapi.Flags(a.prefix)...)
 	return "`" + strings.Join(words, " ") + "`"
 }
 

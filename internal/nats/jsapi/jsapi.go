@@ -4,6 +4,7 @@ package jsapi
 
 import (
 	"fmt"
+	"regexp"
 	"strconv"
 	"strings"
 
@@ -17,6 +18,52 @@ const (
 	StatusConflict     = "409"
 	StatusNoResponders = "503"
 )
+
+// Validate returns an error unless a client can use the domain and the API prefix. At most one of them may be set.
+func Validate(domain, apiPrefix string) error {
+	switch {
+	case apiPrefix == "":
+	case domain != "":
+		return fmt.Errorf("both the domain %.64q and the API prefix %.64q are set; use one of them", domain, apiPrefix)
+	case len(apiPrefix) > 255 || !literalPrefix.MatchString(apiPrefix):
+		return fmt.Errorf("API prefix %.64q: want a subject of at most 255 bytes without wildcards, such as JS.data.API",
+			apiPrefix)
+	}
+	return nil
+}
+
+var (
+	literalPrefix = regexp.MustCompile(`^[^\s.*>]+(\.[^\s.*>]+)*\.?$`)
+	plainWord     = regexp.MustCompile(`^[\w.@-]+$`)
+)
+
+// New returns the JetStream of a domain, or that under an API prefix, or else the server's own. It sends nothing.
+func New(nc *nats.Conn, domain, apiPrefix string) (jetstream.JetStream, error) {
+	switch err := Validate(domain, apiPrefix); {
+	case err != nil:
+		return nil, err
+	case domain != "":
+		return jetstream.NewWithDomain(nc, domain)
+	case apiPrefix != "":
+		return jetstream.NewWithAPIPrefix(nc, apiPrefix)
+	}
+	return jetstream.New(nc)
+}
+
+// Flags returns the shell words that make the fold command use a prefix of the API. The default prefix needs none.
+func Flags(apiPrefix string) []string {
+	if domain := Domain(apiPrefix); domain != "" {
+		return []string{"--domain", domain}
+	}
+	word := strings.TrimSuffix(apiPrefix, ".")
+	if word == "" || word+"." == jetstream.DefaultAPIPrefix {
+		return nil
+	}
+	if !plainWord.MatchString(word) {
+		word = "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
+	}
+	return []string{"--js-api-prefix", word}
+}
 
 // Prefix returns the prefix of the API's subjects, with its final dot.
 func Prefix(js jetstream.JetStream) string {

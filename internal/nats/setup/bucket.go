@@ -39,9 +39,7 @@ func (b *Bucket) domain() string { return jsapi.Domain(jsapi.Prefix(b.js)) }
 // command returns a call of fold bucket for this bucket.
 func (b *Bucket) command(verb string, flags ...string) string {
 	words := append([]string{"fold bucket", verb, b.name}, flags...)
-	if domain := b.domain(); domain != "" {
-		words = append(words, "--domain", domain)
-	}
+	words = append(words, jsapi.Flags(jsapi.Prefix(b.js))...)
 	return strings.Join(words, " ")
 }
 

@@ -8,6 +8,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -45,18 +46,8 @@ func (e *Error) Hint() string { return e.hint }
 // command returns a call of fold bucket for the data bucket.
 func (s *Set) command(verb string, flags ...string) string {
 	words := append([]string{"fold bucket", verb, s.data}, flags...)
-	if domain := s.domain(); domain != "" {
-		words = append(words, "--domain", domain)
-	}
+	words = append(words, jsapi.Flags(s.prefix)...)
 	return strings.Join(words, " ")
-}
-
-// domain returns the JetStream domain that the API's prefix names, or "".
-func (s *Set) domain() string {
-	if tokens := strings.Split(s.prefix, "."); len(tokens) == 4 && tokens[0] == "$JS" && tokens[2] == "API" {
-		return tokens[1]
-	}
-	return ""
 }
 
 const asOwner = "with the role owner, run: "

@@ -5,12 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/fold/task"
+	"github.com/typedfold/fold/internal/nats/jsapi"
 )
 
 // codeLimitRequired is the refusal of a stream without max_bytes.
@@ -212,8 +214,8 @@ func (s *Set) NoRoomForManifest(limit, need int64) error {
 // resize returns the command that sets a side bucket's size limit.
 func (s *Set) resize(k Kind, size int64) string {
 	command := fmt.Sprintf("nats stream edit %s --max-bytes %d --force", s.stream(k), size)
-	if domain := s.domain(); domain != "" {
-		command += " --js-domain " + domain
+	if flag := jsapi.Flags(s.prefix); flag != nil {
+		command += " " + strings.Replace(flag[0], "--domain", "--js-domain", 1) + " " + flag[1]
 	}
 	return command
 }

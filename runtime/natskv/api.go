@@ -170,12 +170,17 @@ type storedMsg struct {
 	Header  []byte    `json:"hdrs"`
 	Data    []byte    `json:"data"`
 	Time    time.Time `json:"time"`
+	// delivered replaces Header in a message from a consumer.
+	delivered nats.Header
 }
+
+// size returns the bytes of the value and the headers.
+func (m storedMsg) size() uint64 { return uint64(messageSize(m.header(), m.Data)) }
 
 // header returns the message's headers, or nil if it has none that can be parsed.
 func (m storedMsg) header() nats.Header {
 	if len(m.Header) == 0 {
-		return nil
+		return m.delivered
 	}
 	h, _ := nats.DecodeHeadersMsg(m.Header) // it returns nil with an error
 	return h
@@ -187,7 +192,7 @@ type msgGetRequest struct {
 	NextFor string `json:"next_by_subj,omitempty"` // the first from Seq on
 }
 
-// message reads one message from the stream's leader; found is false when there is none.
+// message sends a STREAM.MSG.GET; found is false when there is no such message. Bucket.read says when that is safe.
 func (a api) message(ctx context.Context, stream string, req msgGetRequest) (msg storedMsg, found bool, err error) {
 	var reply struct {
 		Message storedMsg `json:"message"`

@@ -83,7 +83,7 @@ func (b *Bucket) mayHaveSplit(ctx context.Context, s *batchWrite, refusal error)
 		return true
 	}
 	// The only operation is refused. But if its fence check ends the stream, a server's restart completes the batch.
-	check, _, err := b.api.message(ctx, b.stream, msgGetRequest{LastFor: b.prefix + kv.CheckKey(s.check.key)})
+	check, _, err := b.read(ctx, msgGetRequest{LastFor: b.prefix + kv.CheckKey(s.check.key)})
 	return err != nil || check.Seq >= after.State.LastSeq && bytes.Contains(check.Header, []byte(headerBatchID))
 }
 
@@ -117,7 +117,7 @@ func (o *batchAttempt) checkNoneSkipped(ctx context.Context, from int, last uint
 
 // lastOfKey returns the last message of an operation's key, which is zero if there is none.
 func (o *batchAttempt) lastOfKey(ctx context.Context, index int) (storedMsg, error) {
-	msg, _, err := o.b.api.message(ctx, o.b.stream, msgGetRequest{LastFor: o.b.prefix + o.ops[index].Key})
+	msg, _, err := o.b.read(ctx, msgGetRequest{LastFor: o.b.prefix + o.ops[index].Key})
 	return msg, err
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nuid"
 
 	"github.com/typedfold/fold/internal/fold/bulk"
+	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -52,7 +53,8 @@ func (l bulkLog) Room(ctx context.Context, prefix string) (bulk.Room, error) {
 		return bulk.Room{}, err
 	}
 	info, err := b.readSettings(ctx)
-	if err == nil && info.Config.MaxMsgsPerSubject > 1 { // the answer has up to 100,000 keys; others count as not full
+	// The answer has up to 100,000 keys, and is smaller than their messages. Keys that it lacks count as not full.
+	if err == nil && info.Config.MaxMsgsPerSubject > 1 && (jsapi.Local(b.api.nc, info) || b.isSmall(info.State.Bytes)) {
 		info, err = b.api.streamInfoWith(ctx, b.stream, map[string]string{"subjects_filter": b.prefix + prefix + ">"})
 	}
 	if err != nil {

@@ -19,6 +19,7 @@ type consumerConfig struct {
 	Name              string        `json:"name"`
 	DeliverPolicy     string        `json:"deliver_policy"`
 	OptStartSeq       uint64        `json:"opt_start_seq,omitempty"`
+	OptStartTime      *time.Time    `json:"opt_start_time,omitempty"`
 	AckPolicy         string        `json:"ack_policy"`
 	ReplayPolicy      string        `json:"replay_policy"`
 	FilterSubject     string        `json:"filter_subject,omitempty"`
@@ -39,6 +40,9 @@ type consumerState struct {
 		Stream uint64 `json:"stream_seq"`
 	} `json:"delivered"`
 	NumPending uint64 `json:"num_pending"`
+	Cluster    struct {
+		Leader string `json:"leader"`
+	} `json:"cluster"`
 }
 
 // maxCreateSubject keeps a request within the server's max_control_line. A filter that does not fit is in the body only.

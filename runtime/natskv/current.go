@@ -52,9 +52,9 @@ func (b *Bucket) readKey(ctx context.Context, key string) (keyRead, error) {
 
 // readMessage reads a message for a write, so it tries again when the connection moves to another server.
 func (b *Bucket) readMessage(ctx context.Context, req msgGetRequest) (msg storedMsg, found bool, err error) {
-	msg, found, err = b.api.message(ctx, b.stream, req)
+	msg, found, err = b.read(ctx, req)
 	for b.readAgain(ctx, err) {
-		msg, found, err = b.api.message(ctx, b.stream, req)
+		msg, found, err = b.read(ctx, req)
 	}
 	if err != nil {
 		return msg, false, asBucketError(b.name, err)

@@ -36,7 +36,7 @@ func (b *Bucket) Entry(ctx context.Context, key string) (kv.Entry, error) {
 	return e, nil
 }
 
-// entry reads with STREAM.MSG.GET, never with direct get, which any replica answers.
+// entry never reads with direct get, which any replica answers.
 func (b *Bucket) entry(ctx context.Context, key string) (e kv.Entry, found bool, err error) {
 	if err := kv.ValidKey(key); err != nil {
 		return kv.Entry{}, false, err
@@ -44,7 +44,7 @@ func (b *Bucket) entry(ctx context.Context, key string) (e kv.Entry, found bool,
 	if err := b.ready(ctx); err != nil {
 		return kv.Entry{}, false, err
 	}
-	msg, found, err := b.api.message(ctx, b.stream, msgGetRequest{LastFor: b.prefix + key})
+	msg, found, err := b.read(ctx, msgGetRequest{LastFor: b.prefix + key})
 	if err != nil {
 		return kv.Entry{}, false, fmt.Errorf("%q: %w", key, asBucketError(b.name, err))
 	}
@@ -65,7 +65,7 @@ func (b *Bucket) decodeStored(msg storedMsg) (kv.Update, error) {
 		Version:  kv.Revision(msg.Seq),
 		UnixNano: msg.Time.UnixNano(),
 	}
-	var h nats.Header
+	h := msg.delivered
 	if len(msg.Header) > 0 {
 		var err error
 		if h, err = nats.DecodeHeadersMsg(msg.Header); err != nil {
@@ -105,7 +105,7 @@ func (b *Bucket) entryBy(ctx context.Context, req msgGetRequest) (e kv.Entry, er
 	var msg storedMsg
 	found := false
 	if req.Seq != 0 {
-		msg, found, err = b.api.message(ctx, b.stream, req)
+		msg, found, err = b.read(ctx, req)
 	}
 	if err == nil && !found {
 		err = kv.ErrKeyNotFound

@@ -157,6 +157,7 @@ type reach struct {
 	moves      int  // forced reconnects since the leader last answered
 	movedAt    time.Time
 	unanimous  bucket.Unanimity
+	info       *jetstream.StreamInfo // the leader's last one, without its subjects
 }
 
 func (r *reach) note(info *jetstream.StreamInfo, during bucket.Span) {
@@ -166,7 +167,16 @@ func (r *reach) note(info *jetstream.StreamInfo, during bucket.Span) {
 	r.unanimous = r.unanimous.After(unanimousLeader(info), during)
 	if fromLeader(info) {
 		r.moves, r.cutOff = 0, false
+		r.info = new(*info)
+		r.info.State.Subjects = nil
 	}
+}
+
+// lastInfo returns the stream's latest info, or nil.
+func (r *reach) lastInfo() *jetstream.StreamInfo {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.info
 }
 
 func (r *reach) unanimity() bucket.Unanimity {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/runtime/kv"
@@ -158,11 +157,11 @@ func (b *Bucket) checkPinned(ctx context.Context, info *jetstream.StreamInfo, cu
 }
 
 func (b *Bucket) lifetime(ctx context.Context, rev uint64) (protocol.Lifetime, error) {
-	msg, found, err := b.api.message(ctx, b.stream, msgGetRequest{Seq: rev})
+	msg, found, err := b.read(ctx, msgGetRequest{Seq: rev})
 	if !found {
 		return protocol.LifetimeOver, err
 	}
-	if h, _ := nats.DecodeHeadersMsg(msg.Header); ttlOf(h) < 0 { // no headers, no TTL
+	if ttlOf(msg.header()) < 0 {
 		return protocol.LifetimeForever, nil
 	}
 	return protocol.LifetimeLimited, nil

@@ -55,7 +55,7 @@ func (b *Bucket) originOf(m *jetstream.StreamSource) (_ *Bucket, err error) {
 		}
 	}
 	origin := bucketOf(js, m.Name, cfg)
-	origin.depth = b.depth + 1
+	origin.depth, origin.mirror = b.depth+1, b
 	return origin, nil
 }
 
@@ -64,7 +64,7 @@ func (b *Bucket) mirrorKeys(ctx context.Context, m *jetstream.StreamSource, orig
 	if stored := storedSubjects(m); len(stored) > 0 {
 		return b.commonPrefix("Mirror", stored)
 	}
-	switch msg, found, err := b.api.message(ctx, b.stream, msgGetRequest{LastFor: subjectPrefix + ">"}); {
+	switch msg, found, err := b.read(ctx, msgGetRequest{LastFor: subjectPrefix + ">"}); {
 	case found:
 		return b.commonPrefix("Mirror", []string{msg.Subject})
 	case err != nil && !errors.Is(err, nats.ErrPermissionViolation):

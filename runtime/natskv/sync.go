@@ -184,7 +184,7 @@ func (w *watch) storedAfter(ctx context.Context, rev uint64) (bool, error) {
 	filters, _ := w.req.Scope.Filters()
 	for _, filter := range filters {
 		g.Go(func() error {
-			_, ok, err := w.b.api.message(ctx, w.b.stream, msgGetRequest{Seq: rev + 1, NextFor: w.b.prefix + filter})
+			_, ok, err := w.b.read(ctx, msgGetRequest{Seq: rev + 1, NextFor: w.b.prefix + filter})
 			if ok {
 				found.Store(true)
 			}

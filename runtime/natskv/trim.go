@@ -75,7 +75,7 @@ func (t trimmer) LocalState(ctx context.Context) (trim.Bucket, error) {
 
 // trimRecord returns the bucket's record and its message. Both are zero if there is none.
 func (b *Bucket) trimRecord(ctx context.Context) (trim.Record, storedMsg, error) {
-	msg, _, err := b.api.message(ctx, b.stream, msgGetRequest{LastFor: b.prefix + trim.RecordKey})
+	msg, _, err := b.read(ctx, msgGetRequest{LastFor: b.prefix + trim.RecordKey})
 	if err != nil {
 		return trim.Record{}, storedMsg{}, asBucketError(b.name, err)
 	}

@@ -1,0 +1,218 @@
+package natskv
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/nats/jsapi"
+	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/internal/natsperm"
+	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// This file reads one message without closing a leaf node's link.
+//
+// STREAM.MSG.GET is one request, and the stream leader answers it. But its reply has the message in base64, so for a
+// row of 800 kB it exceeds the default max_payload, and a leaf node that receives it closes its link. No request limits
+// the size of that reply, and DIRECT.GET adds headers. Only a consumer delivers a message at its own size.
+//
+// A consumer for each read would be slow, and in a cluster it needs the meta leader. So a read takes one only if nothing
+// shows that the message is small: neither the bucket's limit, nor its total size, nor its copy in the site's mirror.
+
+const (
+	// deliverInactive is how long the server keeps the consumer of a read, if its deletion is lost.
+	deliverInactive = 10 * time.Second
+	// mirrorWait is how long a read waits for the site's mirror to catch up, before it takes a consumer.
+	mirrorWait = 100 * time.Millisecond
+)
+
+// read reads one message from the stream leader. found is false if there is none.
+func (b *Bucket) read(ctx context.Context, req msgGetRequest) (msg storedMsg, found bool, err error) {
+	info := b.api.reach.lastInfo()
+	if b.isOwnRecord(req) || info != nil && b.anyReplyFits(info) {
+		return b.api.message(ctx, b.stream, req)
+	}
+	// A revision's message never changes, so an earlier reading of the bucket's size still bounds it.
+	takesAnyKey := req.LastFor == "" && (req.NextFor == "" || req.NextFor == ">")
+	if takesAnyKey && info != nil && req.Seq <= info.State.LastSeq && b.isSmall(info.State.Bytes) {
+		msg, found, err = b.api.message(ctx, b.stream, msgGetRequest{Seq: req.Seq})
+		if found || err != nil || req.NextFor == "" {
+			return msg, found, err
+		}
+	}
+	ctx, cancel := b.deadline(ctx)
+	defer cancel()
+	if info, err = b.api.streamInfo(ctx, b.stream); err != nil {
+		return storedMsg{}, false, err
+	}
+	if b.anyReplyFits(info) || b.isSmall(info.State.Bytes) || b.isSmallInMirror(ctx, req, info.State.LastSeq) {
+		return b.api.message(ctx, b.stream, req)
+	}
+	return b.readLarge(ctx, req, info)
+}
+
+// isOwnRecord reports whether req asks for a message that fold has written for itself. Those are small.
+func (b *Bucket) isOwnRecord(req msgGetRequest) bool {
+	key, ok := strings.CutPrefix(req.LastFor+req.NextFor, b.prefix)
+	return b.api.heartbeats || ok && kv.Reserved(key)
+}
+
+// anyReplyFits reports whether no message of the stream can close a link.
+func (b *Bucket) anyReplyFits(info *jetstream.StreamInfo) bool {
+	limit := info.Config.MaxMsgSize
+	return side.Describes(info.Config.Description) || jsapi.Local(b.api.nc, info) || limit > 0 && b.isSmall(uint64(limit))
+}
+
+func (b *Bucket) isSmall(bytes uint64) bool {
+	return bytes <= uint64(jsapi.LargestGet(b.api.nc.MaxPayload()))
+}
+
+// isSmallInMirror reports whether the mirror through which b was found shows that the reply to req is small. The
+// mirror must have reached the revision last.
+func (b *Bucket) isSmallInMirror(ctx context.Context, req msgGetRequest, last uint64) bool {
+	m := b.mirror
+	if m == nil || !m.opened.Load() || m.filtered.Load() || m.prefix != b.prefix {
+		return false
+	}
+	giveUp := time.Now().Add(mirrorWait)
+	for tries := 0; ; tries++ {
+		info, err := m.api.streamInfo(ctx, m.stream)
+		if err != nil || info.State.LastSeq > last && !mirrorsAfter(info, b.api.reach.lastInfo()) {
+			return false
+		}
+		if info.State.LastSeq >= last {
+			break
+		}
+		if time.Now().After(giveUp) || backoff.Sleep(ctx, backoff.Double(writeWaitFirst, tries, mirrorWait)) != nil {
+			return false
+		}
+	}
+	msg, _, err := m.read(ctx, req)
+	return err == nil && b.isSmall(msg.size())
+}
+
+// mirrorsAfter reports whether a mirror's last message is no older than its origin's. A mirror that is ahead with an
+// older one has copied messages that the origin has lost.
+func mirrorsAfter(mirror, origin *jetstream.StreamInfo) bool {
+	return !mirror.State.LastTime.Before(origin.State.LastTime)
+}
+
+// readLarge is read for a message that may be large. A cluster places a consumer on any replica, and one that lags
+// would deliver a stale message. So such a replica only shows whether the message is small enough to ask the leader.
+func (b *Bucket) readLarge(
+	ctx context.Context, req msgGetRequest, info *jetstream.StreamInfo,
+) (storedMsg, bool, error) {
+	c := b.newConsumerConfig(&info.Config, kv.AllKeys(), "last")
+	c.FilterSubject = req.LastFor
+	if req.LastFor == "" {
+		c.DeliverPolicy, c.OptStartSeq, c.FilterSubject = "by_start_sequence", req.Seq, strings.TrimPrefix(req.NextFor, ">")
+	}
+	isLeader := func(server string) bool {
+		return info.Config.Replicas <= 1 || info.Cluster == nil || server == info.Cluster.Leader
+	}
+	for large := false; ; large = true {
+		msg, server, err := b.deliver(ctx, info, c, func(server string) bool { return !large || isLeader(server) })
+		if exact := req.LastFor == "" && req.NextFor == ""; msg.Seq < req.Seq || exact && msg.Seq != req.Seq {
+			msg = storedMsg{}
+		}
+		switch {
+		case errors.Is(err, nats.ErrPermissionViolation), apiCode(err) == codeConsumerLimit:
+			return b.api.message(ctx, b.stream, req) // such a user has no other way to read
+		case err == nil && msg.Seq == 0 && req.NextFor != "" && !large: // only this request waits for a batch to end
+			return b.api.message(ctx, b.stream, req)
+		case err != nil || isLeader(server):
+			return msg, msg.Seq != 0, err
+		case !large && b.isSmall(msg.size()):
+			return b.api.message(ctx, b.stream, req)
+		}
+		if info, err = b.api.streamInfo(ctx, b.stream); err != nil { // the leader may have changed
+			return storedMsg{}, false, err
+		}
+	}
+}
+
+// deliver returns the first message of a new consumer, and the name of the consumer's server. The message is zero if
+// there is none, or if wanted returns false for that server.
+func (b *Bucket) deliver(
+	ctx context.Context, info *jetstream.StreamInfo, c consumerConfig, wanted func(server string) bool,
+) (msg storedMsg, server string, err error) {
+	nc, inbox := b.api.nc, b.api.nc.NewInbox()
+	if denied := b.consumerDenied.Load(); denied != nil && time.Since(*denied) < maxBackoff {
+		return msg, "", nats.ErrPermissionViolation
+	}
+	c.InactiveThreshold = min(c.InactiveThreshold, deliverInactive)
+	state, err := b.api.createConsumer(ctx, info, c)
+	if errors.Is(err, nats.ErrPermissionViolation) { // the server logs each denial
+		b.consumerDenied.Store(new(time.Now()))
+	}
+	if err != nil {
+		return msg, "", fmt.Errorf("create consumer: %w", err)
+	}
+	consumer := b.stream + "." + state.Name
+	defer func() { _ = nc.PublishRequest(b.api.prefix+"CONSUMER.DELETE."+consumer, nc.NewRespInbox(), nil) }()
+	if server = state.Cluster.Leader; state.NumPending == 0 || !wanted(server) {
+		return msg, server, nil
+	}
+
+	next := b.api.prefix + "CONSUMER.MSG.NEXT." + consumer
+	ctx, stop := b.api.whileConnected(ctx)
+	defer stop()
+	ctx, stopWatch := natsperm.Watch(ctx, nc, inbox, next)
+	defer stopWatch()
+	sub, err := nc.SubscribeSync(inbox)
+	if err != nil {
+		return msg, server, err
+	}
+	defer func() { _ = sub.Unsubscribe() }()
+	var m *nats.Msg
+	if err = nc.PublishRequest(next, inbox, []byte(`{"batch":1,"no_wait":true}`)); err == nil {
+		m, err = sub.NextMsgWithContext(ctx)
+	}
+	if err != nil {
+		if ctx.Err() != nil {
+			err = context.Cause(ctx)
+		}
+		return msg, server, fmt.Errorf("pull a message: %w", err)
+	}
+	if ack, ok := new(jsapi.AckParser).Parse(m.Reply); ok {
+		at := time.Unix(0, ack.UnixNano)
+		return storedMsg{Subject: m.Subject, Seq: ack.StreamSeq, Data: m.Data, Time: at, delivered: m.Header}, server, nil
+	}
+	if code, text := jsapi.Status(m); code != statusNoMessages {
+		return msg, server, fmt.Errorf("pull a message: status %s %s", code, text)
+	}
+	return msg, server, nil
+}
+
+const statusNoMessages = "404"
+
+// FirstAfter returns the first message that was written after a time, without its value. It returns kv.ErrKeyNotFound
+// if there is none. Any replica may answer. It is for the packages of this module.
+func (b *Bucket) FirstAfter(ctx context.Context, unixNano int64) (kv.KeyVersion, error) {
+	ctx, cancel := b.deadline(ctx)
+	defer cancel()
+	if err := b.ready(ctx); err != nil {
+		return kv.KeyVersion{}, err
+	}
+	info, start := b.settings.Load().StreamInfo, time.Unix(0, unixNano+1).UTC()
+	c := b.newConsumerConfig(&info.Config, kv.AllKeys(), "by_start_time")
+	c.OptStartTime, c.HeadersOnly = &start, true
+	msg, _, err := b.deliver(ctx, info, c, func(string) bool { return true })
+	if err == nil && msg.Seq == 0 {
+		err = kv.ErrKeyNotFound
+	}
+	if err != nil {
+		return kv.KeyVersion{}, fmt.Errorf("first message after %v: %w", start, asBucketError(b.name, err))
+	}
+	key := strings.TrimPrefix(msg.Subject, b.prefix)
+	u := kv.Update{Key: key, Version: kv.Revision(msg.Seq), UnixNano: msg.Time.UnixNano()}
+	b.applyHeaders(&u, msg.delivered, statedSize(msg.delivered, nil))
+	return keyVersionOf(&u), nil
+}

@@ -162,9 +162,10 @@ func (c *checker) spotCheckFails(ctx context.Context, r *reasons, info kv.LogInf
 	if len(r.asked) == 0 || c.Scoped || c.pair == nil || min(written, stored) <= mostListed {
 		return r.routine && c.hasOtherMessage(ctx, r.pauses, received)
 	}
-	if c.hasOtherMessage(ctx, r.pauses, received) || c.hasLaterMessage(ctx) {
+	if c.hasLaterMessage(ctx, slices.Concat(r.pauses, c.record.Unsure[:])) {
 		return true
 	}
+	c.record.Checked = max(c.record.Checked, received)
 	c.record.Compared, c.record.Unsure = c.record.Checked, unsure{}
 	return false
 }
@@ -175,12 +176,13 @@ func (c *checker) hasOtherMessage(ctx context.Context, pauses []pause, received 
 	if c.pair == nil {
 		return false
 	}
+	all, err := readAll(ctx, c.pair.Origin.EntryAt, revisionsBefore(pauses))
+	if err != nil {
+		return true // a comparison is repeated until it succeeds
+	}
 	var seen protocol.LogSeen
-	for _, p := range pauses {
-		theirs, err := versionOf(c.pair.Origin.EntryFrom(ctx, p.After.Revision))
-		if err != nil {
-			return true // a comparison is repeated until it succeeds
-		}
+	for i, p := range pauses {
+		theirs := all[i]
 		if theirs.Version.Seq() != p.After.Revision {
 			c.record.Unsure = unsure(keepLongest(c.record.Unsure[:], p))
 		} else if theirs.UnixNano != p.After.UnixNano {
@@ -194,13 +196,28 @@ func (c *checker) hasOtherMessage(ctx context.Context, pauses []pause, received 
 	return false
 }
 
-// hasLaterMessage settles the pauses that the routine check could not. It reports whether the origin has a message that
-// was written after one of them, at a revision before it. The mirror has skipped that message.
-func (c *checker) hasLaterMessage(ctx context.Context) bool {
-	return slices.ContainsFunc(c.record.Unsure[:], func(p pause) bool {
-		theirs, err := lateMessage(ctx, c.pair.Origin, p.After.Revision, 1)
-		return err != nil || theirs.UnixNano > p.After.UnixNano
-	})
+// hasLaterMessage is the routine check, and also settles the pauses whose last message is gone. It reports whether the
+// origin has a message that was written after a pause, at a revision before it. The mirror has skipped that message.
+func (c *checker) hasLaterMessage(ctx context.Context, pauses []pause) bool {
+	all, err := c.pair.lastAtOrigin(ctx, 1, revisionsBefore(pauses)...)
+	if err != nil {
+		return true
+	}
+	for i, p := range pauses {
+		theirs := all[i]
+		isReplaced := theirs.Version.Seq() == p.After.Revision && theirs.UnixNano != p.After.UnixNano
+		if isReplaced || theirs.UnixNano > p.After.UnixNano {
+			return true
+		}
+	}
+	return false
+}
+
+func revisionsBefore(pauses []pause) (revisions []uint64) {
+	for _, p := range pauses {
+		revisions = append(revisions, p.After.Revision)
+	}
+	return revisions
 }
 
 // compare runs a comparison, and plans the next one if there is a reason.

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/typedfold/fold/internal/sys/backoff"
@@ -20,18 +22,22 @@ const (
 	mostWalked = 6
 	// mostLostReads bounds the reads for messages that only the mirror has. A purged origin leaves any number of those.
 	mostLostReads = 100
+	// mostAtOnce is the most keys that are read from the origin at once. They are fewer if their values in the mirror
+	// exceed mostBytesAtOnce, since the replies share the link with all other traffic.
+	mostAtOnce, mostBytesAtOnce = mostLostReads, 4 << 20
 	// nearEnough is how far before the mark a comparison may begin, to spare further reads that look for that place.
 	nearEnough = 256
 	// clockSlack allows for the time that an answer is on its way.
 	clockSlack = time.Second
 )
 
-// Log is a mirror or its origin.
+// Log is a mirror or its origin. It is safe for concurrent use.
 type Log interface {
 	Info(ctx context.Context) (kv.LogInfo, error)
-	// Entry returns a key's last message, and EntryFrom the first message from a revision on. Without one they return
-	// kv.ErrKeyNotFound.
+	// Entry returns a key's last message, EntryAt the message with a revision, and EntryFrom the first message from a
+	// revision on. Without one they return kv.ErrKeyNotFound.
 	Entry(ctx context.Context, key string) (kv.Entry, error)
+	EntryAt(ctx context.Context, revision uint64) (kv.Entry, error)
 	EntryFrom(ctx context.Context, revision uint64) (kv.Entry, error)
 	// VersionsAfter yields the messages after a revision, in order. It may leave out those that are overwritten.
 	VersionsAfter(ctx context.Context, revision uint64) iter.Seq2[kv.KeyVersion, error]
@@ -121,6 +127,15 @@ type comparison struct {
 	lostReads    int
 	proven       bool // see KeySeen
 	leftovers    bool // see Result
+	suspects     map[string]suspect
+}
+
+// suspect is a key for which the listings can't tell whether the logs differ. That takes a read of the origin.
+type suspect struct {
+	at     uint64        // the first revision at which the listings differ
+	ours   kv.KeyVersion // the mirror's last message
+	size   int           // of its value
+	proven bool          // comparison.proven when that was read
 }
 
 // mergeFrom is merge from a message that both logs have, and that is at most at mark.
@@ -128,51 +143,36 @@ type comparison struct {
 // The mirror had that message when the mark was set. So the origin has not lost it since, or it would have another
 // there. Whatever the mirror has skipped since comes after it.
 func (c *comparison) mergeFrom(ctx context.Context, mark uint64) (Result, error) {
-	first, second := c.Origin, c.Mirror
-	if c.Partial { // most of the origin's messages may not be copied
-		first, second = second, first
-	}
 	for back := uint64(1); ; back *= nearEnough {
-		found, err := lateMessage(ctx, first, mark, nearEnough)
-		at := found.Version.Seq()
-		var other kv.KeyVersion
-		if err == nil && at != 0 {
-			other, err = versionOf(second.EntryFrom(ctx, at))
-		}
+		ours, theirs, err := c.candidate(ctx, mark)
 		if err != nil {
 			return Result{}, err
 		}
-		if Same(found, other) { // also if there is no such message
+		at := max(ours.Version.Seq(), theirs.Version.Seq())
+		if Same(ours, theirs) { // also if there is no such message
 			return c.merge(ctx, at)
 		}
 		mark = at - min(back, at)
 	}
 }
 
-// lateMessage returns a log's last message up to a revision, or one that is less than slack before it. It returns
-// the zero value if there is none. The server finds only the next message, and most of those before a mark may be
-// overwritten.
-func lateMessage(ctx context.Context, log Log, upTo, slack uint64) (found kv.KeyVersion, _ error) {
-	none := upTo + 1 // the log has no message from here to upTo
-	for back := uint64(1); none > 1; back *= 16 {
-		from := none - min(back, none-1)
-		if at := found.Version.Seq(); at != 0 {
-			if none <= at+slack {
-				break
-			}
-			from = (at + none) / 2
-		}
-		next, err := versionOf(log.EntryFrom(ctx, from))
-		if err != nil {
-			return found, err
-		}
-		if at := next.Version.Seq(); at != 0 && at <= upTo {
-			found = next
-		} else {
-			none = from
-		}
+// candidate returns what the two logs have at a late revision up to mark at which one of them has a message.
+func (c *comparison) candidate(ctx context.Context, mark uint64) (ours, theirs kv.KeyVersion, err error) {
+	if ours, err = lastMessage(ctx, c.Mirror, mark); err != nil || ours.Version.Seq() == 0 {
+		return ours, theirs, err
 	}
-	return found, nil
+	if c.Partial { // most of the origin's messages may not be copied
+		theirs, err = versionOf(c.Origin.EntryAt(ctx, ours.Version.Seq()))
+		return ours, theirs, err
+	}
+	found, err := c.lastAtOrigin(ctx, nearEnough, ours.Version.Seq())
+	if err != nil || found[0].Version.Seq() == 0 {
+		return kv.KeyVersion{}, theirs, err
+	}
+	if theirs = found[0]; !Same(ours, theirs) {
+		ours, err = versionOf(c.Mirror.EntryAt(ctx, theirs.Version.Seq()))
+	}
+	return ours, theirs, err
 }
 
 // merge goes through both logs after a revision, and checks the key of each message that only one of them has.
@@ -180,6 +180,7 @@ func (c *comparison) merge(ctx context.Context, after uint64) (Result, error) {
 	if c.Partial && c.ours.First > 0 { // a mirror that began later lacks the earlier messages
 		after = max(after, min(c.ours.First-1, c.ours.Last))
 	}
+	c.suspects = map[string]suspect{}
 	nextOurs, stopOurs := iter.Pull2(c.messages(ctx, c.Mirror, after))
 	defer stopOurs()
 	nextTheirs, stopTheirs := iter.Pull2(c.messages(ctx, c.Origin, after))
@@ -194,6 +195,9 @@ func (c *comparison) merge(ctx context.Context, after uint64) (Result, error) {
 		switch {
 		case err != nil:
 		case moreOurs && moreTheirs && Same(ours, theirs):
+			if Same(c.suspects[ours.Key].ours, ours) { // the origin has it too, and a later one is yet to be listed
+				delete(c.suspects, ours.Key)
+			}
 			ours, oursErr, moreOurs = nextOurs()
 			theirs, theirsErr, moreTheirs = nextTheirs()
 		case moreTheirs && (!moreOurs || theirs.Version.Seq() <= ours.Version.Seq()):
@@ -204,18 +208,29 @@ func (c *comparison) merge(ctx context.Context, after uint64) (Result, error) {
 			at = ours
 			// In one log a revision has one message, and times rise with the revisions.
 			c.proven = c.proven || skipped.Version == at.Version || skipped.UnixNano > at.UnixNano
-			differs, err = c.isLost(ctx, at)
+			err = c.suspectLoss(ctx, at)
 			ours, oursErr, moreOurs = nextOurs()
 		}
 		if err != nil {
 			return Result{}, err
 		}
+		if differs || len(c.suspects) >= mostListed {
+			if r, err := c.checkSuspects(ctx); err != nil || r.Parted != "" {
+				return r, err
+			}
+		}
 		if differs {
-			parted := fmt.Sprintf("it holds something else for key %q", at.Key)
-			return Result{Parted: parted, Key: at.Key, Through: at.Version.Seq() - 1}, nil
+			return partedAt(at.Key, at.Version.Seq()), nil
 		}
 	}
+	if r, err := c.checkSuspects(ctx); err != nil || r.Parted != "" {
+		return r, err
+	}
 	return Result{Through: c.ours.Last}, nil
+}
+
+func partedAt(key string, revision uint64) Result {
+	return Result{Parted: fmt.Sprintf("it holds something else for key %q", key), Key: key, Through: revision - 1}
 }
 
 // messages yields a log's messages after a revision, up to the one that the mirror had reached.
@@ -230,42 +245,82 @@ func (c *comparison) messages(ctx context.Context, log Log, after uint64) iter.S
 			}
 			return
 		}
-		for at := after; at < last; {
-			m, err := versionOf(log.EntryFrom(ctx, at+1))
-			at = m.Version.Seq()
-			if err == nil && (at == 0 || at > last) || !yield(m, err) || err != nil {
+		var revisions []uint64
+		for at := after; at < last; at++ {
+			revisions = append(revisions, at+1)
+		}
+		all, err := readAll(ctx, log.EntryAt, revisions)
+		if err != nil {
+			yield(kv.KeyVersion{}, err)
+			return
+		}
+		for _, m := range all {
+			if m.Version.Seq() != 0 && !yield(m, nil) {
 				return
 			}
 		}
 	}
 }
 
-// isSkipped checks the key of a message that only the origin has listed.
+// isSkipped checks the key of a message that only the origin has listed, or makes it a suspect.
 func (c *comparison) isSkipped(ctx context.Context, theirs kv.KeyVersion) (bool, error) {
-	ours, err := versionOf(c.Mirror.Entry(ctx, theirs.Key))
-	if err != nil || !c.judge(ours, theirs) {
+	e, err := c.Mirror.Entry(ctx, theirs.Key)
+	ours, err := versionOf(e, err)
+	if err != nil || !c.judge(ours, theirs, c.proven) {
 		return false, err
 	}
 	if !c.theirs.Retention.History {
 		return true, nil
 	}
-	theirs, err = versionOf(c.Origin.Entry(ctx, theirs.Key)) // the listed message may not be its last
-	return err == nil && c.judge(ours, theirs), err
+	c.addSuspect(theirs, ours, len(e.Value)) // the listed message may not be its last
+	return false, nil
 }
 
-// isLost checks the key of a message that only the mirror has listed.
-func (c *comparison) isLost(ctx context.Context, listed kv.KeyVersion) (bool, error) {
+// suspectLoss makes a suspect of the key of a message that only the mirror has listed.
+func (c *comparison) suspectLoss(ctx context.Context, listed kv.KeyVersion) error {
 	if c.lostReads >= mostLostReads && !c.proven {
-		return false, nil
+		return nil
 	}
-	ours, err := versionOf(c.Mirror.Entry(ctx, listed.Key))
+	e, err := c.Mirror.Entry(ctx, listed.Key)
+	ours, err := versionOf(e, err)
 	if err != nil || !Same(ours, listed) { // it is overwritten
-		return false, err
+		return err
 	}
 	c.lostReads++
-	theirs, err := versionOf(c.Origin.Entry(ctx, listed.Key))
-	c.leftovers = c.leftovers || err == nil && theirs.Version.Seq() == 0 && isRow(ours) && ours.TTL == 0
-	return err == nil && c.judge(ours, theirs), err
+	c.addSuspect(listed, ours, len(e.Value))
+	return nil
+}
+
+func (c *comparison) addSuspect(listed, ours kv.KeyVersion, size int) {
+	at := cmp.Or(c.suspects[listed.Key].at, listed.Version.Seq())
+	c.suspects[listed.Key] = suspect{at: at, ours: ours, size: size, proven: c.proven}
+}
+
+// checkSuspects reads the suspects from the origin, and forgets them. It returns the first difference, or zero.
+func (c *comparison) checkSuspects(ctx context.Context) (Result, error) {
+	defer clear(c.suspects)
+	keys := slices.SortedFunc(maps.Keys(c.suspects), func(a, b string) int {
+		return cmp.Or(cmp.Compare(c.suspects[a].at, c.suspects[b].at), cmp.Compare(a, b))
+	})
+	for len(keys) > 0 {
+		n := 0
+		for size := 0; n < min(len(keys), mostAtOnce) && size < mostBytesAtOnce; n++ {
+			size += c.suspects[keys[n]].size
+		}
+		all, err := readAll(ctx, c.Origin.Entry, keys[:n])
+		if err != nil {
+			return Result{}, err
+		}
+		for i, theirs := range all {
+			s := c.suspects[keys[i]]
+			c.leftovers = c.leftovers || theirs.Version.Seq() == 0 && isRow(s.ours) && s.ours.TTL == 0
+			if c.judge(s.ours, theirs, s.proven) {
+				return partedAt(keys[i], s.at), nil
+			}
+		}
+		keys = keys[n:]
+	}
+	return Result{}, nil
 }
 
 // keyDiffers checks one key.
@@ -275,14 +330,14 @@ func (c *comparison) keyDiffers(ctx context.Context, key string) (bool, error) {
 		return false, err
 	}
 	theirs, err := versionOf(c.Origin.Entry(ctx, key))
-	return err == nil && c.judge(ours, theirs), err
+	return err == nil && c.judge(ours, theirs, c.proven), err
 }
 
-func (c *comparison) judge(ours, theirs kv.KeyVersion) bool {
+func (c *comparison) judge(ours, theirs kv.KeyVersion, proven bool) bool {
 	s := KeySeen{
 		Mirror: ours, Origin: theirs, Passed: c.ours.Last, Partial: c.Partial || c.ours.Retention.EvictsByLimit,
 		MaxAge: c.ours.Retention.MaxAge, OriginMaxAge: c.theirs.Retention.MaxAge,
-		Proven: c.proven && !c.theirs.Retention.EvictsByLimit, // such an origin may lack any key
+		Proven: proven && !c.theirs.Retention.EvictsByLimit, // such an origin may lack any key
 	}
 	asked := max(cmp.Or(c.ours.ServerTime, c.began).UnixNano(), cmp.Or(c.theirs.ServerTime, c.began).UnixNano())
 	s.Now = asked + (time.Since(c.began) + clockSlack).Nanoseconds()

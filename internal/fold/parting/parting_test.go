@@ -90,6 +90,10 @@ func (l *memoryLog) Entry(_ context.Context, key string) (kv.Entry, error) {
 	return l.find(func(u kv.Update) bool { return u.Key == key })
 }
 
+func (l *memoryLog) EntryAt(_ context.Context, revision uint64) (kv.Entry, error) {
+	return l.find(func(u kv.Update) bool { return u.Version.Seq() == revision })
+}
+
 func (l *memoryLog) EntryFrom(_ context.Context, revision uint64) (kv.Entry, error) {
 	return l.find(func(u kv.Update) bool { return u.Version.Seq() >= revision })
 }
@@ -244,31 +248,6 @@ func TestTheNodesOfASiteSpreadTheirListings(t *testing.T) {
 			t.Errorf("%d listings in these seconds: %v", len(w.origin.listed), perSecond)
 		}
 	})
-}
-
-// sparseLog has the revisions up to 500, and 100,000. Those between are overwritten.
-type sparseLog struct {
-	memoryLog
-	reads int
-}
-
-func (l *sparseLog) EntryFrom(_ context.Context, revision uint64) (kv.Entry, error) {
-	l.reads++
-	if revision > 500 {
-		revision = 100_000
-	}
-	return kv.Entry{Update: kv.Update{Version: kv.Revision(revision)}}, nil
-}
-
-func TestAComparisonBeginsNearItsMarkBehindABusyKey(t *testing.T) {
-	for _, mark := range []uint64{0, 1, 500, 501, 800, 99_999} {
-		origin := new(sparseLog)
-		found, err := lateMessage(t.Context(), origin, mark, nearEnough)
-		at, best := found.Version.Seq(), min(mark, 500)
-		if err != nil || at > best || at+nearEnough < best || (at == 0) != (mark == 0) || origin.reads > 16 {
-			t.Errorf("for the mark %d, %d reads find revision %d: %v", mark, origin.reads, at, err)
-		}
-	}
 }
 
 func TestAStrictNodeIsNotReadyWhileItsFirstComparisonFails(t *testing.T) {

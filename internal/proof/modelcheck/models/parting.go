@@ -66,6 +66,13 @@ func (l partingLog) Entry(_ context.Context, key string) (kv.Entry, error) {
 	return kv.Entry{}, kv.ErrKeyNotFound
 }
 
+func (l partingLog) EntryAt(_ context.Context, revision uint64) (kv.Entry, error) {
+	if revision > uint64(l.last) || !l.kept(uint8(revision)) {
+		return kv.Entry{}, kv.ErrKeyNotFound
+	}
+	return l.entry(uint8(revision)), nil
+}
+
 func (l partingLog) EntryFrom(_ context.Context, from uint64) (kv.Entry, error) {
 	for revision := uint8(from); revision <= l.last; revision++ {
 		if l.kept(revision) {

@@ -23,7 +23,7 @@ type keyedLog struct {
 	at      []kv.Update // by revision, from 1; those that are gone are zero
 	last    map[string]uint64
 	history bool
-	// roundTrip is the time of a request. The counts of requests are those of package natskv across a leaf link.
+	// roundTrip is the time of a request. A call takes as many as on a small bucket across a leaf link.
 	roundTrip        time.Duration
 	requests, listed atomic.Int64
 }

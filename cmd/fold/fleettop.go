@@ -37,6 +37,9 @@ func causesOf(n fleet.Node) (causes []cause) {
 	if n.Missing {
 		return []cause{{unready, cmp.Or(strings.Join(n.Problems, ""), "missing"), "FoldNodesMissing"}}
 	}
+	if n.Unreachable {
+		return []cause{{troubled, "in another account", ""}}
+	}
 	for _, p := range n.Problems {
 		row := problem.Named(p)
 		c := cause{troubled, row.Short, row.Alert}
@@ -116,6 +119,9 @@ func (f fleetFrame) lines(terminal int) (lines []string, tones []health) {
 
 // note returns the lines with the details of a cause, or "".
 func (f fleetFrame) note(c cause, nodes []fleet.Node, width int) string {
+	if nodes[0].Unreachable {
+		return "ask from the bucket's account; it must export _FOLD.*.ask.* and import _FOLD.*.reply.*"
+	}
 	switch c.alert {
 	case "FoldNodesMissing":
 		var names []string
@@ -165,7 +171,7 @@ func groupCells(c cause, nodes []fleet.Node, newest uint64, short bool) []string
 	if len(counts) > 0 {
 		cells[2] = strings.Join(slices.Compact([]string{fmt.Sprint(slices.Min(counts)), fmt.Sprint(slices.Max(counts))}), "-")
 	}
-	if !nodes[0].Missing && c.alert != "FoldStopped" {
+	if !nodes[0].Missing && !nodes[0].Unreachable && c.alert != "FoldStopped" {
 		cells[3] = fmt.Sprint(lag)
 	}
 	versions := versionsOf(nodes, false)

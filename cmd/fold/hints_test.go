@@ -51,3 +51,12 @@ func TestHintForAnExpiredCursorOnlyAddsRows(t *testing.T) {
 	out := w.expect(t, 0, "adopt-log", path, "--dry-run", "--server", "nats://user:geheim@"+w.srv.Addr(), "--inbox-prefix", "$mine")
 	holdsAll(t, out, "`fold put-back "+path+" --server nats://"+w.srv.Addr()+" --inbox-prefix '$mine'`")
 }
+
+func TestHintRepeatsTheAPIPrefix(t *testing.T) {
+	t.Parallel()
+	w := abc(t)
+	path, _ := w.fold(t, storeLog)
+	w.moveOn(t)
+	out := w.expect(t, 0, "adopt-log", path, "--dry-run", "--server", w.srv.URL(), "--js-api-prefix", "$JS.API")
+	holdsAll(t, out, "`fold put-back "+path+" --server "+w.srv.URL()+" --js-api-prefix '$JS.API'`")
+}

@@ -46,6 +46,7 @@ from which these roles can't change the bucket: reader, syncer, node, observer a
 	flags.StringVar(&f.format, "format", "server", "output `format`: server, nsc or accounts")
 	flags.StringVar(&f.name, "user", "", "`name` of an existing user to whose permissions nsc adds these (default: add the user BUCKET-ROLE)")
 	flags.StringVar(&f.Domain, "domain", "", "JetStream `domain` that the user's client names")
+	flags.StringVar(&f.APIPrefix, "js-api-prefix", "", "`prefix` under which the user's account imports JetStream")
 	flags.StringVar(&f.InboxPrefix, "inbox-prefix", "_INBOX", "`prefix` of the user's reply subjects")
 	flags.BoolVar(&f.json, "json", false, "print JSON")
 	return c

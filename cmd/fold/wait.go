@@ -152,6 +152,7 @@ func (r waited) print(w io.Writer) {
 		return "behind (" + cmp.Or(n.Reason, causesOf(n)[0].text, "not checked in time") + ")"
 	})
 	printGroups(w, r.Missing, func(fleet.Node) string { return "missing" })
+	printGroups(w, r.Unreachable, func(fleet.Node) string { return "unreachable, in another account" })
 	auditing := slices.DeleteFunc(slices.Clone(r.Applied), func(n fleet.Node) bool { return !slices.Contains(n.Problems, "FoldAuditPending") })
 	printGroups(w, auditing, func(fleet.Node) string { return "applied, with an audit pending" })
 	unchecked := slices.DeleteFunc(slices.Clone(r.Applied), func(n fleet.Node) bool { return !n.MirrorUnchecked })

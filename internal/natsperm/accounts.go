@@ -14,7 +14,7 @@ import (
 const DefaultDomain = "data"
 
 // Accounts returns the accounts block of a server's configuration. The account DATA has the buckets, and the users of NODES can
-// do no more there than u's roles allow. Their clients name u's domain, or DefaultDomain.
+// do no more there than u's roles allow. Their clients name u's API prefix or domain, or DefaultDomain.
 func (u User) Accounts() (string, error) {
 	if err := u.Validate(); err != nil {
 		return "", err
@@ -24,11 +24,12 @@ func (u User) Accounts() (string, error) {
 			return "", fmt.Errorf("role %q can change the bucket, so its users belong in the bucket's account", role)
 		}
 	}
+	u.Domain = cmp.Or(u.Domain, DefaultDomain)
 	warnings, data, nodes := "", &account{name: "DATA"}, &account{name: "NODES"}
 	for _, bucket := range slices.Compact(slices.Sorted(slices.Values(u.Buckets))) {
 		for _, subject := range slices.Compact(slices.Sorted(slices.Values(u.granted(published(bucket))))) {
 			if !strings.HasPrefix(subject, fleetPrefix) {
-				data.service(nodes, subject, cmp.Or(u.Domain, DefaultDomain))
+				data.service(nodes, subject, u)
 			}
 		}
 		// A subject can cross in one direction only, so questions from NODES reach only its own nodes.
@@ -50,14 +51,14 @@ func (u User) Accounts() (string, error) {
 // account has the lines of an account's exports and imports.
 type account struct{ name, exports, imports string }
 
-func (a *account) service(to *account, subject, domain string) {
+func (a *account) service(to *account, subject string, u User) {
 	// nats-server 2.10 panics if a response goes to an import that renames a subject with a *.
 	subject, responses := strings.Replace(subject, "*", ">", 1), ""
 	if strings.Contains(subject, ".MSG.NEXT.") {
 		responses = ", response_type: stream"
 	}
 	a.exports += fmt.Sprintf("      {service: %q, accounts: [%s]%s}\n", subject, to.name, responses)
-	to.imports += fmt.Sprintf("      {service: {account: %s, subject: %q}, to: %q}\n", a.name, subject, inDomain(domain, subject))
+	to.imports += fmt.Sprintf("      {service: {account: %s, subject: %q}, to: %q}\n", a.name, subject, u.prefixed(subject))
 }
 
 func (a *account) stream(to *account, subject string) {

@@ -113,6 +113,9 @@ func RequestWith(ctx context.Context, nc *nats.Conn, msg *nats.Msg, request Requ
 		return nil, denied
 	}
 	reply, err := request(ctx, msg)
+	if errors.Is(err, nats.ErrNoResponders) {
+		err = NoResponders(msg.Subject)
+	}
 	return reply, Cause(ctx, err)
 }
 

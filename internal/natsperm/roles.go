@@ -62,8 +62,21 @@ type User struct {
 	Buckets []string
 	Roles   []Role
 	// Domain is the JetStream domain that the user's client names, or "".
-	Domain      string
+	Domain string
+	// APIPrefix is the prefix under which the user's account imports the API, or "". It excludes Domain.
+	APIPrefix   string
 	InboxPrefix string
+}
+
+// prefixed returns the form of a subject that the user's client publishes to.
+func (u User) prefixed(subject string) string {
+	switch {
+	case u.APIPrefix != "":
+		return strings.TrimSuffix(u.APIPrefix, ".") + "." + strings.TrimPrefix(subject, apiPrefix)
+	case u.Domain != "":
+		return inDomain(u.Domain, subject)
+	}
+	return subject
 }
 
 // Permissions are the allow lists of a user. Their subjects contain no quotes, backslashes, commas or spaces.
@@ -84,6 +97,10 @@ func (u User) Validate() error {
 		return fmt.Errorf("a bucket and a role are required; the roles are %v", Roles())
 	case u.Domain != "" && !plainName.MatchString(u.Domain):
 		return fmt.Errorf("domain %q must consist of A-Z a-z 0-9 _ -", u.Domain)
+	case u.Domain != "" && u.APIPrefix != "":
+		return fmt.Errorf("both the domain %q and the API prefix %q are set; use one of them", u.Domain, u.APIPrefix)
+	case u.APIPrefix != "" && !plainSubject.MatchString(strings.TrimSuffix(u.APIPrefix, ".")):
+		return fmt.Errorf("API prefix %q must be tokens of A-Z a-z 0-9 _ - $ @ : / = +, joined by dots", u.APIPrefix)
 	case !plainSubject.MatchString(u.InboxPrefix):
 		return fmt.Errorf("inbox prefix %q must be tokens of A-Z a-z 0-9 _ - $ @ : / = +, joined by dots", u.InboxPrefix)
 	}
@@ -110,8 +127,8 @@ func (u User) Permissions() (Permissions, error) {
 		subscribe = append(subscribe, u.granted(slices.Concat(subscriptions(bucket), healSubscriptions(bucket)))...)
 		for _, subject := range u.granted(published(bucket)) {
 			publish = append(publish, subject)
-			if u.Domain != "" && !strings.HasPrefix(subject, fleetPrefix) {
-				publish = append(publish, inDomain(u.Domain, subject))
+			if !strings.HasPrefix(subject, fleetPrefix) {
+				publish = append(publish, u.prefixed(subject))
 			}
 		}
 	}

@@ -127,7 +127,7 @@ func (n *node) claim(ctx context.Context, retries int) error {
 // write stores the node's entry. It expects the key to be at a revision, except for a second entry at 0.
 func (n *node) write(ctx context.Context, key string, at uint64) error {
 	e := n.self
-	e.Every = n.interval()
+	e.Every, e.Import = n.interval(), n.origin.importPrefix()
 	leaseEnds := time.Now().Add(settle.Lease(e.Every))
 	n.limitLease(leaseEnds) // the interval may have shrunk, and a write that fails may be stored
 	value, err := json.Marshal(e)

@@ -34,6 +34,8 @@ type entry struct {
 	Every       time.Duration `json:"every,omitempty"`
 	// Strict is the Member's. The entry must then stay for as long as settle.Protected says.
 	Strict bool `json:"strict,omitempty"`
+	// Import is the node's API prefix, if it is in another account than the bucket.
+	Import string `json:"import,omitempty"`
 
 	key      string
 	revision uint64

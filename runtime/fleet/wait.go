@@ -43,6 +43,8 @@ type Report struct {
 	Behind []Node `json:"behind,omitempty"`
 	// Missing are in the roster, and have not answered.
 	Missing []Node `json:"missing,omitempty"`
+	// Unreachable are in another account, and have not answered; see Node.Unreachable.
+	Unreachable []Node `json:"unreachable,omitempty"`
 }
 
 // Write identifies a write. A revision alone does not, since a bucket that was re-created or restored uses it again.
@@ -62,6 +64,9 @@ func (r *Report) String() string {
 			parts = append(parts, fmt.Sprint(len(nodes), " ", names[i]))
 		}
 	}
+	if len(r.Unreachable) > 0 {
+		parts = append(parts, fmt.Sprint(len(r.Unreachable), " unreachable"))
+	}
 	return strings.Join(parts, ", ")
 }
 
@@ -72,6 +77,8 @@ func (r *Report) sort(nodes []Node) {
 		switch {
 		case n.Missing:
 			list = &r.Missing
+		case n.Unreachable:
+			list = &r.Unreachable
 		case n.Duplicate:
 			list = &r.Duplicate
 		case n.serving == protocol.ServingYes:
@@ -286,6 +293,8 @@ type waiter struct {
 	// that theirs does not.
 	compared map[int64]bool
 	doubted  map[string]bool
+
+	silent map[string]silence // by instance
 }
 
 func (f *Fleet) newWaiter(where []Selector) *waiter {
@@ -390,7 +399,7 @@ func (w *waiter) ask(ctx context.Context, in inbox, first bool) (end bool, err e
 		return false, nil
 	case answer == protocol.FleetNo && len(seen.Nodes) == len(w.report.Applied):
 		return true, advised{ErrNoNodes, "`fold top --bucket " + w.bucket + " --json` lists the nodes with their labels"}
-	case answer == protocol.FleetNo:
+	case answer == protocol.FleetNo, w.outlivesQuestions():
 		return true, w.notServed()
 	}
 	return false, nil
@@ -437,6 +446,8 @@ func (w *waiter) notServed() error {
 		n := r.RenderFailed[0]
 		return advised{fmt.Errorf("%w: %v; Render fails on node %q: %q", ErrNotServed, r, n.Name, n.Detail),
 			"those nodes keep what they rendered last, and load no later change either; correct or revert the rows"}
+	case len(r.Unreachable) > 0:
+		return w.unreachableError()
 	case w.tooFew() && len(r.OutOfScope)+len(r.Duplicate)+len(r.Behind)+len(r.Missing) == 0:
 		return advised{fmt.Errorf("%w: %v, and %d nodes are required", ErrNotServed, r, w.minNodes),
 			"a node that was stopped has left the roster; `fold top --bucket " + w.bucket + "` shows the others"}

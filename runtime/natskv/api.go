@@ -108,7 +108,7 @@ func (a api) exchangeOnce(ctx context.Context, msg *nats.Msg) (*nats.Msg, error)
 func (a api) exchangeWith(ctx context.Context, msg *nats.Msg, request natsperm.Requester) (*nats.Msg, error) {
 	ctx, stop := a.whileConnected(ctx)
 	defer stop()
-	reply, err := natsperm.RequestWith(ctx, a.nc, msg, request)
+	reply, err := natsperm.RequestWith(ctx, a.nc, msg, a.checkingImport(msg.Subject, request))
 	if err != nil && context.Cause(ctx) == nats.ErrDisconnected {
 		err = nats.ErrDisconnected
 	}

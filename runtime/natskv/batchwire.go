@@ -251,7 +251,8 @@ func (o *batchAttempt) request(ctx context.Context, number int) (seq uint64, sen
 
 // dropped returns the error for a batch in which a message has reached no stream. number is the last one sent.
 func (o *batchAttempt) dropped(number int) error {
-	return &refusedBatch{index: number - 1 - o.lead, begun: number > 1, err: nats.ErrNoResponders}
+	err := natsperm.NoResponders(o.msgs[number-1].Subject)
+	return &refusedBatch{index: number - 1 - o.lead, begun: number > 1, err: err}
 }
 
 func (o *batchAttempt) send(ctx context.Context, m *nats.Msg) error {

@@ -213,7 +213,7 @@ func (p *pipeline) record(msg *nats.Msg) {
 	a, op := &p.answers[i], &p.ops[i]
 	switch {
 	case first(msg.Header, "Status") == "503":
-		a.Err = p.refused(op, nats.ErrNoResponders)
+		a.Err = p.refused(op, natsperm.NoResponders(p.b.putPrefix+op.Key))
 	case err == nil && ack.Error != nil:
 		a.Err = p.refused(op, ack.Error)
 		p.calls[i].refused(p.b.withLimit(ack.Error, 0), conditionsOf(fenceCheck{}, op.At.Seq()))

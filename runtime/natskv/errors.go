@@ -115,6 +115,9 @@ func asBucketError(bucket string, err error) error {
 	if apiCode(err) == codeStreamNotFound {
 		return fmt.Errorf("bucket %q: %w", bucket, kv.ErrBucketNotFound)
 	}
+	if apiCode(err) == codeNoJetStream {
+		return fmt.Errorf("bucket %q: %w; if another account exports the bucket, set the API prefix", bucket, err)
+	}
 	return fmt.Errorf("bucket %q: %w", bucket, err)
 }
 

@@ -8,6 +8,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/typedfold/fold/internal/nats/jsapi"
+	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -146,7 +147,7 @@ func (w *watch) statusLocked(m *nats.Msg) {
 	case code == jsapi.StatusHeartbeat:
 		w.heartbeatLocked(m)
 	case code == jsapi.StatusNoResponders:
-		w.loseConsumerLocked("the consumer is gone", nats.ErrNoResponders)
+		w.loseConsumerLocked("the consumer is gone", natsperm.NoResponders(w.nextSubject))
 	case !w.puller.Status(m): // consumer deleted, leadership change, server shutdown, ...
 		w.loseConsumerLocked(fmt.Sprintf("status %q %s", code, text), nil)
 	case m.Subject == w.inbox+positionReply:

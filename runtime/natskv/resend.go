@@ -151,6 +151,8 @@ func (a api) onStall(d time.Duration, f func()) (stop func()) {
 type reach struct {
 	stalls sync.Map // by scope, the number of consumers given up since one last answered; a narrow scope has more to skip
 
+	imports imports
+
 	mu         sync.Mutex
 	replicated bool
 	cutOff     bool // the server reported no contact with its cluster's leader

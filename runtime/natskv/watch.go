@@ -256,6 +256,9 @@ func (w *watch) loseConsumerLocked(why string, cause error) {
 
 func (w *watch) endLocked(lost *lostError) {
 	if w.in.lost == nil {
+		if lost.err != errClosed {
+			w.b.api.reach.imports.watchLost.Store(true)
+		}
 		w.in.lost = lost
 		w.puller.Close()
 		w.signal()

@@ -1,0 +1,155 @@
+package natskv
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/nats/jsapi"
+	"github.com/typedfold/fold/internal/natsperm"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// This file finds the faults of another account's export that the server does not report.
+
+// codeNoJetStream is the answer to an account without JetStream.
+const codeNoJetStream = 10039
+
+// imports is what is known about the way from an API prefix to its bucket.
+type imports struct {
+	watchLost atomic.Bool // a watch has failed
+	streams   atomic.Bool // a pull request can get several responses
+	writes    atomic.Bool // a write was answered
+}
+
+// isDomain reports whether the API prefix is that of the JetStream domain of the stream's server. Otherwise it is
+// imported from another account.
+func (a api) isDomain(ctx context.Context, stream string) (bool, error) {
+	var info struct {
+		Domain string `json:"domain"`
+	}
+	_, err := a.send(ctx, "STREAM.INFO."+stream, nil, &info)
+	return info.Domain != "" && info.Domain == jsapi.Domain(a.prefix), err
+}
+
+// singletonError means that the JetStream API is exported with the default response type. It has the stream's name.
+type singletonError string
+
+func (singletonError) Error() string {
+	return "only the first response to a pull request arrives: the export of the JetStream API lacks response_type: stream"
+}
+
+// Hint returns advice for the operator.
+func (e singletonError) Hint() string {
+	return fmt.Sprintf("in the bucket's account, add response_type: stream to the service export that covers %q, "+
+		"and reload the server; with nsc, the flag is --response-type Stream", "$JS.API.CONSUMER.MSG.NEXT."+string(e)+".>")
+}
+
+// checkExport returns a singletonError if it can prove one, and otherwise nil. A prefix that looks like a domain's
+// usually is one, so it is checked only after a watch has failed.
+func (b *Bucket) checkExport(ctx context.Context, info *jetstream.StreamInfo) error {
+	a, known := b.api, &b.api.reach.imports
+	mayBeDomain := jsapi.Domain(a.prefix) != ""
+	if a.isDefault() || known.streams.Load() || mayBeDomain && !known.watchLost.Load() {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, b.cfg.Timeout/4) // the rest is for the watch
+	defer cancel()
+	ctx, stop := a.whileConnected(ctx)
+	defer stop()
+	if mayBeDomain {
+		if domain, err := a.isDomain(ctx, b.stream); domain || err != nil {
+			known.streams.Store(domain)
+			return nil
+		}
+	}
+	idle := b.newConsumerConfig(&info.Config, kv.Scope{}, "new")
+	idle.FilterSubject, idle.FilterSubjects = b.prefix+"_fold.none", nil
+	state, err := a.createConsumer(ctx, info, idle)
+	if err != nil {
+		return nil // the watch's own consumer gets the same error
+	}
+	defer a.discardConsumer(b.stream, state.Name)
+	streams, err := a.streamsResponses(ctx, a.prefix+"CONSUMER.MSG.NEXT."+b.stream+"."+state.Name)
+	if err == nil && !streams {
+		return fmt.Errorf("bucket %q: %w", b.name, singletonError(b.stream))
+	}
+	known.streams.Store(streams)
+	return nil
+}
+
+// streamsResponses reports whether a request to an idle consumer gets a second heartbeat. After the first it sends
+// another request, which expires when the second is overdue. Responses arrive in order, so the result does not depend
+// on the speed of the link.
+func (a api) streamsResponses(ctx context.Context, next string) (bool, error) {
+	const heartbeat, overdue, expired = 10 * time.Millisecond, 200 * time.Millisecond, "408"
+	inbox, responses := a.nc.NewInbox(), make(chan *nats.Msg, 8)
+	first, second := inbox+".1", inbox+".2"
+	ctx, stop := natsperm.Watch(ctx, a.nc, inbox+".*", next)
+	defer stop()
+	sub, err := a.nc.Subscribe(inbox+".*", func(m *nats.Msg) {
+		select {
+		case responses <- m:
+		default:
+		}
+	})
+	if err != nil {
+		return false, err
+	}
+	defer func() { _ = sub.Unsubscribe() }()
+	reply, body := first, fmt.Appendf(nil, `{"batch":1,"expires":%d,"idle_heartbeat":%d}`, pullExpires, heartbeat)
+	for {
+		if err := a.nc.PublishRequest(next, reply, body); err != nil {
+			return false, err
+		}
+		var m *nats.Msg
+		select {
+		case m = <-responses:
+		case <-ctx.Done():
+			return false, ctx.Err()
+		}
+		switch code, text := jsapi.Status(m); {
+		case code == jsapi.StatusHeartbeat && reply == first:
+			reply, body = second, fmt.Appendf(nil, `{"batch":1,"expires":%d}`, overdue)
+		case code == jsapi.StatusHeartbeat:
+			return true, nil
+		case code == expired && m.Subject == second:
+			return false, context.Cause(ctx)
+		default:
+			return false, fmt.Errorf("status %q %s", code, text)
+		}
+	}
+}
+
+// checkingImport returns request, changed to name the export of the keys if a write gets no answer, none has had one,
+// and the imported API answers meanwhile. An import of $JS.API.> also matches the keys under its prefix. So without
+// one of their own they reach the API, which ignores them, and the server does not report "no responders".
+func (a api) checkingImport(subject string, request natsperm.Requester) natsperm.Requester {
+	keys, _ := splitSubject(strings.TrimPrefix(subject, a.prefix))
+	if keys == "" || a.reach == nil || !strings.HasPrefix(subject, a.prefix) || a.reach.imports.writes.Load() {
+		return request
+	}
+	stream := streamPrefix + strings.TrimSuffix(strings.TrimPrefix(keys, subjectPrefix), ".")
+	return func(ctx context.Context, m *nats.Msg) (*nats.Msg, error) {
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		var imported atomic.Bool
+		defer time.AfterFunc(resendEvery/2, func() {
+			domain, err := a.isDomain(ctx, stream)
+			imported.Store(err == nil && !domain)
+		}).Stop()
+		reply, err := request(ctx, m)
+		if err == nil {
+			a.reach.imports.writes.Store(true)
+		} else if errors.Is(err, context.DeadlineExceeded) && imported.Load() && !a.reach.imports.writes.Load() {
+			err = fmt.Errorf("%w; the JetStream API answers, but no write does; %s", err, natsperm.ExportFor(subject))
+		}
+		return reply, err
+	}
+}

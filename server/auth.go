@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"unicode"
 
 	"github.com/typedfold/fold/internal/nova"
@@ -35,20 +37,37 @@ type Grant struct {
 	Namespaces map[string][]Verb `json:"namespaces"`
 }
 
-// Auth is the set of bearer tokens that a server accepts. It is immutable and safe for concurrent use.
+// Auth is the set of bearer tokens that a server accepts. It is safe for concurrent use.
 type Auth struct {
-	grants []grant
+	grants atomic.Pointer[[]grant]
+
+	path   string     // of the file that Reload reads; "" for none
+	mu     sync.Mutex // held by Reload
+	loaded [sha256.Size]byte
 }
 
 type grant struct {
 	Grant
-	sum [sha256.Size]byte
+	sum     [sha256.Size]byte
+	revoked chan struct{} // closed when the token is removed or loses a permission
 }
 
 // NewAuth returns an Auth of the grants. It returns an error if two have the same token, or if a token, namespace or verb
 // could never match a request.
 func NewAuth(grants ...Grant) (*Auth, error) {
+	if len(grants) == 0 {
+		return nil, errors.New("auth: no grants, so every request would be denied")
+	}
+	checked, err := checkGrants(grants)
+	if err != nil {
+		return nil, err
+	}
 	a := &Auth{}
+	a.grants.Store(&checked)
+	return a, nil
+}
+
+func checkGrants(grants []Grant) (checked []grant, err error) {
 	seen := map[string]int{}
 	for i, g := range grants {
 		if g.Name == "" || g.Token == "" {
@@ -61,12 +80,9 @@ func NewAuth(grants ...Grant) (*Auth, error) {
 			return nil, fmt.Errorf("auth: grants %d (%q) and %d (%q) have the same token; give each its own, or merge them", j+1, grants[j].Name, i+1, g.Name)
 		}
 		seen[g.Token] = i
-		a.grants = append(a.grants, grant{g, sha256.Sum256([]byte(g.Token))})
+		checked = append(checked, grant{g, sha256.Sum256([]byte(g.Token)), make(chan struct{})})
 	}
-	if len(a.grants) == 0 {
-		return nil, errors.New("auth: no grants, so every request would be denied")
-	}
-	return a, nil
+	return checked, nil
 }
 
 func (g Grant) validate() error {
@@ -93,13 +109,25 @@ func LoadAuth(path string) (*Auth, error) {
 	if err != nil {
 		return nil, fmt.Errorf("auth: %w", err)
 	}
+	grants, err := parseGrants(path, b)
+	if err != nil {
+		return nil, err
+	}
+	a, err := NewAuth(grants...)
+	if err == nil && isRegular(path) {
+		a.path, a.loaded = path, sha256.Sum256(b)
+	}
+	return a, err
+}
+
+func parseGrants(path string, b []byte) ([]Grant, error) {
 	var file struct {
 		Grants []Grant `json:"grants"`
 	}
 	if err := (textin.JSON{Map: "namespaces", Secret: true}).Unmarshal(b, &file); err != nil {
 		return nil, fmt.Errorf("auth: %s: %w", path, err)
 	}
-	return NewAuth(file.Grants...)
+	return file.Grants, nil
 }
 
 // caller is the sender of a request. The zero value is anonymous, and has no permissions if the server has an Auth.
@@ -119,9 +147,10 @@ func (a *Auth) authenticate(header string) (caller, error) {
 	}
 	sum := sha256.Sum256([]byte(token))
 	var found *grant
-	for i := range a.grants {
-		if subtle.ConstantTimeCompare(sum[:], a.grants[i].sum[:]) == 1 {
-			found = &a.grants[i]
+	grants := a.current()
+	for i := range grants {
+		if subtle.ConstantTimeCompare(sum[:], grants[i].sum[:]) == 1 {
+			found = &grants[i]
 		}
 	}
 	if found == nil {

@@ -20,7 +20,7 @@
 // # Access control
 //
 // Without Options.Auth every request is allowed, and Serve refuses TCP addresses other than the loopback. [NewAuth] and
-// [LoadAuth] give each bearer token its permissions by namespace.
+// [LoadAuth] give each bearer token its permissions by namespace. [Auth.Reload] applies a changed file.
 //
 // # Monitoring
 //

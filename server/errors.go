@@ -18,6 +18,7 @@ var (
 	errCrossOrigin     = nova.Errorf(nova.CodePermissionDenied, "cross-origin request denied")
 	errNotJSON         = nova.Errorf(nova.CodeMediaType, "the body must have Content-Type: application/json")
 	errShutdown        = nova.NotWritten(errors.New("this node is shutting down; try another"))
+	errRevoked         = nova.NotWritten(errors.New("the bearer token was removed or has lost a permission"))
 )
 
 // busy returns the error for a request that would exceed a limit of the server.

@@ -62,8 +62,8 @@ func (s *Server) getRecords(w http.ResponseWriter, q *http.Request) (any, error)
 			s.o.Events.Read(stats)
 		}
 	}
-	if err != nil && errors.Is(context.Cause(ctx), errShutdown) {
-		err = errShutdown
+	if err != nil && endedByServer(ctx) {
+		err = context.Cause(ctx)
 	}
 	return out, err
 }

@@ -58,8 +58,8 @@ func (g interceptor) WrapStreamingHandler(next connect.StreamingHandlerFunc) con
 			}
 			defer cancel()
 			err = next(ctx, c)
-			if err != nil && errors.Is(context.Cause(ctx), errShutdown) && errors.Is(err, context.Canceled) {
-				err = errShutdown
+			if err != nil && endedByServer(ctx) && errors.Is(err, context.Canceled) {
+				err = context.Cause(ctx)
 			}
 			return err
 		})

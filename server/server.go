@@ -217,8 +217,8 @@ func (s *Server) shuttingDown() bool {
 	}
 }
 
-// startRead reserves one of Options.Reads and returns a context that Shutdown cancels. Writes must not use it, because a
-// canceled write has an unknown outcome.
+// startRead reserves one of Options.Reads and returns a context that ends at Shutdown, or when the caller's grant is
+// revoked. Writes must not use it, because a canceled write has an unknown outcome.
 func (s *Server) startRead(ctx context.Context) (context.Context, context.CancelFunc, error) {
 	if !s.reads.TryAcquire(1) {
 		return nil, nil, busy(s.o.Reads, "open reads")
@@ -229,6 +229,8 @@ func (s *Server) startRead(ctx context.Context) (context.Context, context.Cancel
 		select {
 		case <-s.closing:
 			cancel(errShutdown)
+		case <-callerOf(ctx).revoked():
+			cancel(errRevoked)
 		case <-stop:
 		}
 	}()
@@ -237,6 +239,11 @@ func (s *Server) startRead(ctx context.Context) (context.Context, context.Cancel
 		cancel(nil)
 		s.reads.Release(1)
 	}), nil
+}
+
+// endedByServer reports whether the server has canceled a context of startRead.
+func endedByServer(ctx context.Context) bool {
+	return errors.Is(context.Cause(ctx), errShutdown) || errors.Is(context.Cause(ctx), errRevoked)
 }
 
 // stream checks the caller's permission and returns the stream at addr.
@@ -253,7 +260,8 @@ func (s *Server) allowed(ctx context.Context, v Verb, addr string) (nova.Addr, e
 	if err != nil {
 		return a, err
 	}
-	return a, s.authorize(ctx, v, a.Namespace)
+	// A session names its stream in its first message, which may come long after the call began.
+	return a, cmp.Or(callerOf(ctx).checkRevoked(), s.authorize(ctx, v, a.Namespace))
 }
 
 func (s *Server) authorize(ctx context.Context, v Verb, namespace string) error {

@@ -57,7 +57,7 @@ func (r rpc) AppendSession(ctx context.Context, c *connect.BidiStream[novav1.App
 	defer cancel(nil)
 	p := &pipeline{
 		s: r.s, session: opened, c: c, out: out, room: semaphore.NewWeighted(r.s.o.SessionBytes), queue: make(chan *pendingBatch, maxPending), cancel: cancel,
-		ack: newAcknowledgment(), listed: listed,
+		ack: newAcknowledgment(), listed: listed, caller: callerOf(ctx),
 	}
 	go p.receive(ctx)
 	return p.respond(ctx)
@@ -77,6 +77,7 @@ type pipeline struct {
 	cancel  context.CancelCauseFunc
 	ack     *acknowledgment
 	listed  *openSession
+	caller  caller
 }
 
 // openSession is what the status page shows of a session.
@@ -136,6 +137,9 @@ func (p *pipeline) receive(ctx context.Context) {
 			err = errShutdown
 		}
 		if err == nil {
+			err = p.caller.checkRevoked()
+		}
+		if err == nil {
 			err = p.submit(ctx, q.GetBatch(), f)
 		}
 		if err != nil {
@@ -159,8 +163,8 @@ func (p *pipeline) submit(ctx context.Context, b *novav1.Batch, f *pendingBatch)
 	return p.session.Submit(ctx, records, b.MatchSeqNum, func(r node.Result) { f.done <- r })
 }
 
-// respond sends the results in the order of the batches. Any error but a miss ends the session. So does a shutdown or a
-// fence, once no batch is pending.
+// respond sends the results in the order of the batches. Any error but a miss ends the session. So does a shutdown, a
+// fence or a revoked grant, once no batch is pending.
 func (p *pipeline) respond(ctx context.Context) (err error) {
 	defer func() {
 		p.cancel(err) // receive ends, and closes the queue
@@ -214,6 +218,8 @@ func (p *pipeline) next(ctx context.Context) (*pendingBatch, error) {
 		return p.remaining(p.session.Err())
 	case <-p.s.closing:
 		return p.remaining(errShutdown)
+	case <-p.caller.revoked():
+		return p.remaining(errRevoked)
 	case <-ctx.Done():
 		return nil, context.Cause(ctx)
 	}

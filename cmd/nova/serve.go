@@ -176,6 +176,9 @@ func (p *program) serve(ctx context.Context, f serveFlags) (err error) {
 	if o.Auth, o.TLS, err = f.secrets(o.Logger); err != nil {
 		return err
 	}
+	if o.Auth != nil {
+		defer followAuth(o.Auth, o.Logger)()
+	}
 	l, err := net.Listen("tcp", f.listen)
 	if err != nil {
 		return &cli.Error{Code: cli.ExitFailed, Err: err, Advice: "choose another address with --listen"}

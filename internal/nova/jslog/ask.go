@@ -122,20 +122,47 @@ func (c *Client) lookUp(ctx context.Context, name string) (s jetstream.Stream, e
 	return s, err
 }
 
-// get returns one message of the log. Its Seq is 0 when there is none.
-func (l *Log) get(ctx context.Context, request func(context.Context) (*jetstream.RawStreamMsg, error)) (s Stored, err error) {
+// get repeats an attempt to read one message of the log.
+func (l *Log) get(ctx context.Context, attempt func() (Stored, error)) (s Stored, err error) {
 	done, err := l.getTurn(ctx)
 	if err != nil {
 		return s, err
 	}
 	defer done()
-	err = l.ask(ctx, "STREAM.MSG.GET."+l.name, func(ctx context.Context) error {
-		m, err := request(ctx)
+	err = l.retry(ctx, func() (err error) {
+		s, err = attempt()
+		return err
+	})
+	return s, err
+}
+
+// frame returns the first frame at or after seq, or the newest one if seq is 0. Its Seq is 0 when there is none.
+func (l *Log) frame(ctx context.Context, seq uint64) (Stored, error) {
+	return l.get(ctx, func() (Stored, error) {
+		switch local, err := l.isLocal(ctx); {
+		case err != nil:
+			return Stored{}, err
+		case !local:
+			return l.remoteFrame(ctx, seq)
+		}
+		return l.msgGet(ctx, l.record, seq)
+	})
+}
+
+// msgGet makes one attempt to read the first message of a subject at or after seq, or the newest one if seq is 0.
+func (l *Log) msgGet(ctx context.Context, subject string, seq uint64) (s Stored, err error) {
+	err = l.once(ctx, func(ctx context.Context) (err error) {
+		var m *jetstream.RawStreamMsg
+		if seq == 0 {
+			m, err = l.stream.GetLastMsgForSubject(ctx, subject)
+		} else {
+			m, err = l.stream.GetMsg(ctx, seq, jetstream.WithGetMsgSubject(subject))
+		}
 		if err == nil {
 			s = Stored{Seq: m.Sequence, Payload: m.Data, Time: m.Time}
 		}
 		return err
-	})
+	}, l.prefix+"STREAM.MSG.GET."+l.name)
 	if errors.Is(err, jetstream.ErrMsgNotFound) {
 		return s, nil
 	}

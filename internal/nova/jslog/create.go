@@ -293,6 +293,11 @@ func (c *Client) List(ctx context.Context, namespace string) ([]Description, err
 const listTimeout = 5 * time.Second
 
 func (c *Client) list(ctx context.Context, subject string) (infos []*jetstream.StreamInfo, err error) {
+	if c.nc.MaxPayload() < listPageBytes {
+		if infos, local, err := c.listByName(ctx, subject); !local {
+			return infos, err
+		}
+	}
 	err = c.retry(ctx, func() error {
 		watched, stop := natsperm.Watch(ctx, c.nc, c.prefix+"STREAM.LIST", c.replies)
 		defer stop()

@@ -58,7 +58,8 @@ func remedyOf(err error) string {
 	case codeMaxStreams:
 		return "remove a stream, or raise max_streams of the NATS account"
 	case codeMaxBytesRequired:
-		return "streams apply their own retention: use a NATS account without max_bytes_required"
+		return "nova sets no JetStream limit, not even with --max-bytes: turn off max_bytes_required " +
+			"for this NATS account, or give nova an account without it"
 	case codeNoTier:
 		return "choose a number of replicas that the NATS account has limits for"
 	case codeBatchTooLarge:

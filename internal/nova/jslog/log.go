@@ -78,6 +78,7 @@ type Log struct {
 	ttl        atomic.Bool   // the stream accepts a TTL header
 	logGets    chan struct{} // see maxLogGets
 	pulse      pulse
+	location   atomic.Pointer[location]
 }
 
 // headerRoom is the part of max_payload reserved for a frame's headers.
@@ -97,6 +98,7 @@ func (c *Client) newLog(s jetstream.Stream, a nova.Addr) (*Log, error) {
 	l.begun.Store(s.CachedInfo().Config.DenyDelete)
 	l.replicas.Store(int32(s.CachedInfo().Config.Replicas))
 	l.ttl.Store(s.CachedInfo().Config.AllowMsgTTL)
+	l.setLocation(s.CachedInfo())
 	return l, nil
 }
 
@@ -221,6 +223,7 @@ func (l *Log) config(ctx context.Context) (jetstream.StreamConfig, error) {
 	}
 	l.replicas.Store(int32(config.Replicas))
 	l.ttl.Store(config.AllowMsgTTL)
+	l.setLocation(now.CachedInfo())
 	return config, nil
 }
 
@@ -285,11 +288,9 @@ func (l *Log) Leader(ctx context.Context) (Epoch, error) {
 	return Epoch{Number: m.Seq, Node: r.Node}, nil
 }
 
-// last returns the newest message of a subject.
+// last returns the newest message of a control subject.
 func (l *Log) last(ctx context.Context, subject string) (Stored, error) {
-	return l.get(ctx, func(ctx context.Context) (*jetstream.RawStreamMsg, error) {
-		return l.stream.GetLastMsgForSubject(ctx, subject)
-	})
+	return l.get(ctx, func() (Stored, error) { return l.msgGet(ctx, subject, 0) })
 }
 
 // Stored is an encoded frame read from the log.
@@ -310,7 +311,7 @@ func (s Stored) Mark() Mark { return Mark{s.Seq, s.Time.UnixNano()} }
 
 // Last returns the newest frame. Its Seq is 0 if there is none.
 func (l *Log) Last(ctx context.Context) (Stored, error) {
-	m, err := l.last(ctx, l.record)
+	m, err := l.frame(ctx, 0)
 	if err != nil {
 		return m, fmt.Errorf("last frame of %s: %w", l.addr, err)
 	}
@@ -319,9 +320,7 @@ func (l *Log) Last(ctx context.Context) (Stored, error) {
 
 // From returns the first frame at or after a log sequence. Its Seq is 0 if there is none.
 func (l *Log) From(ctx context.Context, seq uint64) (Stored, error) {
-	m, err := l.get(ctx, func(ctx context.Context) (*jetstream.RawStreamMsg, error) {
-		return l.stream.GetMsg(ctx, seq, jetstream.WithGetMsgSubject(l.record))
-	})
+	m, err := l.frame(ctx, max(seq, 1))
 	if err != nil {
 		return m, fmt.Errorf("frame of %s at log sequence %d: %w", l.addr, seq, err)
 	}

@@ -1,6 +1,7 @@
 package jslog
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -154,6 +155,9 @@ func (f *Frames) Ready(ctx context.Context) (s Stored, ok bool, err error) {
 func (f *Frames) message(ctx context.Context, m *nats.Msg) (s Stored, ok bool, err error) {
 	f.took(len(m.Data))
 	if statusOf(m) != "" {
+		if pullRefused(m) {
+			return f.large(ctx)
+		}
 		return s, false, f.check(ctx, m)
 	}
 	d, ok := new(jsapi.AckParser).Parse(m.Reply)
@@ -166,6 +170,23 @@ func (f *Frames) message(ctx context.Context, m *nats.Msg) (s Stored, ok bool, e
 	f.delivered, f.next = d.ConsumerSeq, d.StreamSeq+1
 	f.last, f.pause, f.differs = Mark{d.StreamSeq, d.UnixNano}, 0, false
 	return Stored{Seq: d.StreamSeq, Payload: m.Data, Time: time.Unix(0, d.UnixNano)}, true, nil
+}
+
+// large reads the next frame by itself, because it may be too large for a leaf node's link. The next call of Ready
+// creates a consumer after it.
+func (f *Frames) large(ctx context.Context) (s Stored, ok bool, err error) {
+	f.drop()
+	if s, err = f.l.From(ctx, f.next); err == nil {
+		err = f.checkLast(ctx)
+	}
+	switch {
+	case Temporary(err), err == nil && s.Seq < f.next:
+		return Stored{}, false, f.replaceConsumer(ctx, cmp.Or(err, errDiffers))
+	case err != nil:
+		return Stored{}, false, fmt.Errorf("read %s: %w", f.l.addr, err)
+	}
+	f.next, f.last, f.pause = s.Seq+1, s.Mark(), 0
+	return s, true, nil
 }
 
 // check handles a status message. Anything but a heartbeat of a consumer that has delivered all frames replaces the consumer.
@@ -190,12 +211,18 @@ func (f *Frames) check(ctx context.Context, m *nats.Msg) error {
 
 // begin creates a consumer that starts at the next frame.
 func (f *Frames) begin(ctx context.Context) error {
-	c, err := f.l.newConsumer(ctx, jetstream.ConsumerConfig{DeliverPolicy: jetstream.DeliverByStartSequencePolicy, OptStartSeq: f.next})
+	config := jetstream.ConsumerConfig{DeliverPolicy: jetstream.DeliverByStartSequencePolicy, OptStartSeq: f.next}
+	maxPull := aheadBytes / 2
+	if !jsapi.Local(f.l.nc, f.l.location.Load().info) {
+		config.MaxRequestMaxBytes = int(f.l.nc.MaxPayload()) // so no larger frame is delivered
+		maxPull = min(maxPull, config.MaxRequestMaxBytes)
+	}
+	c, err := f.l.newConsumer(ctx, config)
 	if err != nil {
 		return err
 	}
 	f.delivered, f.differs = 0, false
-	f.inflow, err = f.l.newInflow(c.CachedInfo().Name)
+	f.inflow, err = f.l.newInflow(c.CachedInfo().Name, maxPull)
 	return err
 }
 

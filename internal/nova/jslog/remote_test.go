@@ -1,0 +1,168 @@
+package jslog
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/nova"
+	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/internal/testkit/natstest"
+)
+
+const (
+	hubConfig = `jetstream { domain: hub }, leafnodes { listen: "127.0.0.1:-1" }, http: "127.0.0.1:-1"`
+	// leafPayload is the max_payload of the leaf node. The hub has the default of 1 MiB.
+	leafPayload = 128 << 10
+)
+
+var eventsAddr = nova.Addr{Namespace: "demo", Stream: "events"}
+
+func clientOf(t *testing.T, dial func(...nats.Option) (*nats.Conn, error)) *Client {
+	nc := connect(t, dial)
+	js, err := jetstream.NewWithDomain(nc, "hub")
+	testkit.Must(t, err)
+	return NewClient(nc, js, testkit.Patience)
+}
+
+// leafOf returns a client on a new leaf node of hub. The test fails if the link closes.
+func leafOf(t *testing.T, hub *natstest.Process) *Client {
+	reply, err := http.Get("http://" + hub.MonitorAddr() + "/varz")
+	testkit.Must(t, err)
+	defer func() { _ = reply.Body.Close() }()
+	var varz struct{ Leaf struct{ Port int } }
+	testkit.Must(t, json.NewDecoder(reply.Body).Decode(&varz))
+	leaf := natstest.New(t, natstest.Options{Domain: "site", MaxPayload: leafPayload, Tune: func(o *server.Options) {
+		urls := server.RoutesFromStr(fmt.Sprint("nats://127.0.0.1:", varz.Leaf.Port))
+		o.ServerName = "site"
+		o.LeafNode.Remotes = []*server.RemoteLeafOpts{{URLs: urls, FirstInfoTimeout: testkit.Patience}}
+		o.LeafNode.ReconnectInterval = time.Hour // so a closed link stays closed
+	}})
+	testkit.Eventually(t, "the link is up", func() bool { return natstest.Raw(leaf).NumLeafNodes() == 1 })
+	t.Cleanup(func() {
+		if natstest.Raw(leaf).NumLeafNodes() == 0 {
+			t.Error("the leaf node's link was closed")
+		}
+	})
+	return clientOf(t, leaf.Connect)
+}
+
+// store writes a message of size bytes, including any headers, to the subject of frames.
+func store(ctx context.Context, t *testing.T, l *Log, size int, headers bool) Stored {
+	t.Helper()
+	m := &nats.Msg{Subject: l.record}
+	if headers {
+		m.Header = nats.Header{hdrStream: {l.name}}
+		size -= int(headerBytes(m.Header))
+	}
+	m.Data = bytes.Repeat([]byte{'x'}, size)
+	seq, err := l.publish(ctx, m)
+	testkit.Must(t, err)
+	s, err := l.From(ctx, seq)
+	testkit.Must(t, err)
+	return s
+}
+
+func TestServersBehindALeafNode(t *testing.T) {
+	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
+		t.Run("single", func(t *testing.T) { readBehindALeafNode(t, natstest.NewProcess(t, v, hubConfig), 1) })
+		t.Run("cluster", func(t *testing.T) { readBehindALeafNode(t, natstest.NewProcesses(t, v, 3, hubConfig)[0], 3) })
+	})
+}
+
+func readBehindALeafNode(t *testing.T, hub *natstest.Process, replicas int) {
+	ctx := testkit.Context(t)
+	direct := clientOf(t, hub.Connect)
+	near, err := direct.Create(ctx, eventsAddr, Config{Replicas: replicas, Memory: true})
+	testkit.Must(t, err)
+	far, err := leafOf(t, hub).Open(ctx, eventsAddr)
+	testkit.Must(t, err)
+	same := func(what string, want, got Stored, err error) {
+		t.Helper()
+		if err != nil || got.Mark() != want.Mark() || !bytes.Equal(got.Payload, want.Payload) {
+			t.Fatalf("%s: got %v with %d bytes, %v; want %v with %d bytes",
+				what, got.Mark(), len(got.Payload), err, want.Mark(), len(want.Payload))
+		}
+	}
+
+	var stored []Stored
+	for i, size := range []int{100, leafPayload, leafPayload, 100, leafPayload - headerRoom, 100} {
+		want := store(ctx, t, near, size, i%2 == 0)
+		stored = append(stored, want)
+		_, err := far.TakeOver(ctx, "one") // so the last message is not a frame
+		testkit.Must(t, err)
+		got, err := far.Last(ctx)
+		same("Last", want, got, err)
+		got, err = far.From(ctx, want.Seq+1)
+		same("From beyond the last frame", Stored{}, got, err)
+	}
+	frames, err := far.Frames(ctx, stored[0].Seq)
+	testkit.Must(t, err)
+	for i, want := range stored {
+		got, err := frames.Next(ctx)
+		same("Next", want, got, err)
+		if i > 0 {
+			got, err = far.From(ctx, stored[i-1].Seq+1)
+			same("From", want, got, err)
+		}
+	}
+
+	large := store(ctx, t, near, leafPayload+1, true)
+	_, lastErr := far.Last(ctx)
+	_, fromErr := far.From(ctx, large.Seq)
+	_, nextErr := frames.Next(ctx)
+	for call, err := range map[string]error{"Last": lastErr, "From": fromErr, "Next": nextErr} {
+		if setup, ok := errors.AsType[*SetupError](err); !ok || !strings.Contains(setup.Remedy, "max_payload") {
+			t.Errorf("%s of a frame above the leaf node's limit: got %v; want a hint about max_payload", call, err)
+		}
+	}
+
+	sent := direct.nc.Stats().OutMsgs
+	got, err := near.Last(ctx)
+	same("Last at the hub", large, got, err)
+	if sent = direct.nc.Stats().OutMsgs - sent; replicas == 1 && sent != 1 {
+		t.Errorf("Last at the hub made %d requests, want 1", sent)
+	}
+
+	frames.Close()
+	testkit.Eventually(t, "the consumers are gone", func() bool {
+		s, err := direct.lookUp(ctx, near.name)
+		return err == nil && s.CachedInfo().State.Consumers == 0
+	})
+
+	testkit.Must(t, direct.Delete(ctx, eventsAddr))
+	testkit.Eventually(t, "the deleted stream is not found", func() bool {
+		_, err := far.Last(ctx)
+		return errors.Is(err, ErrNotFound)
+	})
+}
+
+func TestListBehindALeafNode(t *testing.T) {
+	const streams = 120 // whose page exceeds leafPayload
+	ctx := testkit.Context(t)
+	hub := natstest.NewProcess(t, natstest.Newest, hubConfig)
+	direct := clientOf(t, hub.Connect)
+	for i := range streams {
+		a := nova.Addr{Namespace: strings.Repeat("n", 64), Stream: fmt.Sprintf("%064d", i)}
+		_, err := direct.Create(ctx, a, Config{Memory: true})
+		testkit.Must(t, err)
+	}
+	page, err := direct.nc.RequestWithContext(ctx, direct.prefix+"STREAM.LIST", nil)
+	testkit.Must(t, err)
+	if n := len(page.Data); n <= leafPayload || n/streams*256 > listPageBytes/2 {
+		t.Errorf("%d streams take %d bytes; want more than %d, and room to spare in listPageBytes", streams, n, leafPayload)
+	}
+	if all, err := leafOf(t, hub).List(ctx, ""); err != nil || len(all) != streams {
+		t.Errorf("got %d streams, %v; want %d", len(all), err, streams)
+	}
+}

@@ -160,7 +160,7 @@ func TestListBehindALeafNode(t *testing.T) {
 	page, err := direct.nc.RequestWithContext(ctx, direct.prefix+"STREAM.LIST", nil)
 	testkit.Must(t, err)
 	if n := len(page.Data); n <= leafPayload || n/streams*256 > listPageBytes/2 {
-		t.Errorf("%d streams take %d bytes; want more than %d, and room to spare in listPageBytes", streams, n, leafPayload)
+		t.Errorf("%d streams take %d bytes; want over %d, and room in listPageBytes", streams, n, leafPayload)
 	}
 	if all, err := leafOf(t, hub).List(ctx, ""); err != nil || len(all) != streams {
 		t.Errorf("got %d streams, %v; want %d", len(all), err, streams)

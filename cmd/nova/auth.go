@@ -24,7 +24,8 @@ func followAuth(auth *server.Auth, log *slog.Logger) (stop func()) {
 			}
 			switch changed, err := auth.Reload(); {
 			case err == nil:
-				if failure = ""; changed {
+				failure = ""
+				if changed {
 					log.Info("nova: loaded the changed --auth file")
 				}
 			case err.Error() != failure:

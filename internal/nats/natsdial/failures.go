@@ -44,14 +44,21 @@ func WhyDown(nc *nats.Conn) string {
 	return text
 }
 
-// LoginRefused reports whether nc is down because its credentials or its TLS settings don't fit a server that is up.
+// LoginRefused reports whether nc is down because its credentials or its TLS settings don't fit a server that is up,
+// or because that server can't check them.
 // A server's expired certificate does not count. That is an outage, which no setting of the client can mend.
 func LoginRefused(nc *nats.Conn) bool {
 	err := Failure(nc)
 	if err == nil {
 		err = nc.LastError()
 	}
-	return errors.Is(err, nats.ErrAuthorization) || isLoginTooLong(err) || isTLSMismatch(err)
+	return errors.Is(err, nats.ErrAuthorization) || isLoginTooLong(err) || isLoginStalled(err) || isTLSMismatch(err)
+}
+
+// isLoginStalled reports whether a server sent its first PING, 2 s after the login, before it had decided on that.
+// nats.go gives up then, so it never sees the refusal of a server with a longer timeout.
+func isLoginStalled(err error) bool {
+	return err != nil && strings.Contains(err.Error(), "expected 'PONG', got 'PING'")
 }
 
 // isLoginTooLong goes by the text, since nats.go has no type for that error.
@@ -158,6 +165,10 @@ func IsContent(path string) bool {
 func ExplainLogin(err error) error {
 	if failed, ok := errors.AsType[*fs.PathError](err); ok && IsContent(failed.Path) {
 		return ErrContentAsPath
+	}
+	if isLoginStalled(err) {
+		return fmt.Errorf("%w: the server is up but slow to check the login, "+
+			"usually because its auth callout service does not answer", err)
 	}
 	if !isLoginTooLong(err) {
 		return err

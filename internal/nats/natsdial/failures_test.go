@@ -17,6 +17,8 @@ import (
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
+const issuer = "ACRMNSPYDDFKHFAWIXHF66EHJQRYSYPQ3YCGMYCVT2FWMBFNU6L6KY37" // a public key
+
 func TestWrongSettingsAreARefusalAndAnExpiredServerIsNot(t *testing.T) {
 	t.Parallel()
 	web := httptest.NewTLSServer(nil) // only for its certificate
@@ -29,6 +31,11 @@ func TestWrongSettingsAreARefusalAndAnExpiredServerIsNot(t *testing.T) {
 	secure := natstest.New(t, natstest.Options{Tune: func(o *server.Options) {
 		o.TLSConfig = &tls.Config{Certificates: web.TLS.Certificates, ClientAuth: tls.RequireAnyClientCert}
 	}}).URL()
+	// No service answers for the issuer, so the server pings before it refuses.
+	callout := natstest.New(t, natstest.Options{Tune: func(o *server.Options) {
+		o.Users, o.AuthTimeout = []*server.User{{Username: "auth", Password: "p"}}, 5
+		o.AuthCallout = &server.AuthCallout{Issuer: issuer, AuthUsers: []string{"auth"}}
+	}}).URL()
 	for _, c := range []struct {
 		failure, url string
 		option       nats.Option
@@ -36,6 +43,7 @@ func TestWrongSettingsAreARefusalAndAnExpiredServerIsNot(t *testing.T) {
 	}{
 		{"Authorization Violation", plain, nats.Token("wrong"), true},
 		{"max_control_line", plain, nats.Token(strings.Repeat("x", 5000)), true},
+		{"auth callout", callout, nats.UserInfo("edge", "p"), true},
 		{"secure connection not available", plain, nats.Secure(), true},
 		{"unknown authority", secure, nats.Secure(&tls.Config{RootCAs: x509.NewCertPool()}), true},
 		{"not other.test", secure, nats.Secure(&tls.Config{RootCAs: roots, ServerName: "other.test"}), true},

@@ -139,6 +139,7 @@ type listener struct {
 	next    nats.ErrHandler // the handler that the connection had before
 	replies string
 	local   sync.Map // see Local
+	limit   resubscriber
 
 	mu        sync.Mutex
 	waits     map[*context.CancelCauseFunc][]string
@@ -204,6 +205,9 @@ func (l *listener) handle(nc *nats.Conn, sub *nats.Subscription, err error) {
 
 // report ends the waits that err denies.
 func (l *listener) report(err error) {
+	if errors.Is(err, nats.ErrMaxSubscriptionsExceeded) {
+		l.limit.refused(l.nc)
+	}
 	denied := parse(l.nc, err)
 	if denied == nil {
 		return

@@ -8,6 +8,7 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net/http/httptest"
 	"os"
@@ -160,14 +161,22 @@ func (l *layout) uploadStaysAtItsSite() {
 		l.Errorf("the other site has stored %d messages of the upload", other.CachedInfo().State.LastSeq)
 	}
 
-	// An upload to the hub's store would stay at the site too, and leave a key without its object.
+	// An upload to the hub's store reaches it, and no site's.
 	testkit.Must(l, natsstore.Create(l.ctx(), l.js, "backup", "edge"))
 	hub, err := jetstream.NewWithDomain(sites[0].Conn(), "hub")
 	testkit.Must(l, err)
 	s, err = natsstore.Open(hub, "backup", objects.Options{})
 	testkit.Must(l, err)
-	if err := s.Put(l.ctx(), "a", strings.NewReader(strings.Repeat("x", 1<<20))); err == nil || !strings.Contains(err.Error(), "another JetStream domain") {
-		l.Errorf("an upload from a site to the hub: %v", err)
+	want := strings.Repeat("y", 1<<20)
+	l.await("an upload from a site to the hub", 0, func() bool { return s.Put(l.ctx(), "a", strings.NewReader(want)) == nil })
+	r, _, err := s.Get(l.ctx(), "a")
+	testkit.Must(l, err)
+	defer r.Close()
+	if got, err := io.ReadAll(r); err != nil || string(got) != want {
+		l.Errorf("a download from the hub: got %d bytes and %v, want the %d of the upload", len(got), err, len(want))
+	}
+	if info, err := other.Info(l.ctx()); err != nil || info.State.LastSeq != 0 {
+		l.Errorf("the other site's store after an upload to the hub: got %+v and %v, want it empty", info, err)
 	}
 }
 

@@ -2,10 +2,12 @@ package natsstore
 
 import (
 	"context"
+	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strconv"
 	"time"
@@ -109,23 +111,33 @@ func (a api) publish(ctx context.Context, m *nats.Msg) (uint64, error) {
 }
 
 // publishJSON replaces the message of a subject, provided that its sequence number is *expect or expect is nil.
-func (a api) publishJSON(ctx context.Context, subject string, value any, expect *uint64) (_ uint64, err error) {
-	m := &nats.Msg{Subject: subject, Header: nats.Header{jetstream.MsgRollup: {jetstream.MsgRollupSubject}}}
-	if m.Data, err = json.Marshal(value); err != nil {
+func (a api) publishJSON(ctx context.Context, subject string, value any, expect *uint64) (uint64, error) {
+	m, err := replacement(subject, value, expect)
+	if err != nil {
 		return 0, err
-	}
-	if expect != nil {
-		m.Header.Set(jetstream.ExpectedLastSubjSeqHeader, strconv.FormatUint(*expect, 10))
 	}
 	return a.publish(ctx, m)
 }
 
+// replacement returns the message that publishJSON sends.
+func replacement(subject string, value any, expect *uint64) (m *nats.Msg, err error) {
+	m = &nats.Msg{Subject: subject, Header: nats.Header{jetstream.MsgRollup: {jetstream.MsgRollupSubject}}}
+	if m.Data, err = json.Marshal(value); err != nil {
+		return nil, err
+	}
+	if expect != nil {
+		m.Header.Set(jetstream.ExpectedLastSubjSeqHeader, strconv.FormatUint(*expect, 10))
+	}
+	return m, nil
+}
+
 // message is a stored message.
 type message struct {
-	Seq    uint64    `json:"seq"`
-	Header []byte    `json:"hdrs"`
-	Data   []byte    `json:"data"`
-	Time   time.Time `json:"time"`
+	Subject string    `json:"subject"`
+	Seq     uint64    `json:"seq"`
+	Header  []byte    `json:"hdrs"`
+	Data    []byte    `json:"data"`
+	Time    time.Time `json:"time"`
 }
 
 func (a api) message(ctx context.Context, stream string, which map[string]any) (message, error) {
@@ -143,22 +155,71 @@ func (a api) purge(ctx context.Context, stream, subject string, before uint64) e
 	return a.request(ctx, "STREAM.PURGE."+stream, jetstream.StreamPurgeRequest{Subject: subject, Sequence: before}, &struct{}{})
 }
 
-// subjects returns the subjects that match filter and have a message.
-func (a api) subjects(ctx context.Context, stream, filter string) (all []string, err error) {
-	for {
-		var page struct {
-			Total   int
-			Cluster *jetstream.ClusterInfo
-			State   jetstream.StreamState
-		}
-		if err := a.request(ctx, "STREAM.INFO."+stream, map[string]any{"subjects_filter": filter, "offset": len(all)}, &page); err != nil {
+// A reply that exceeds max_payload closes each leaf link that it crosses, although a client would receive it.
+const (
+	// replyOverhead bounds a reply without its message's data or its list of subjects.
+	replyOverhead = 8 << 10
+	// maxListed bounds a subject in a list: the store's name, and an object's name in base64.
+	maxListed = 512 + (objects.MaxKey+32)*4/3
+)
+
+// checkChunk returns an error if the reply with a chunk of n bytes would close the link to the store's server.
+func (a api) checkChunk(n int64) error {
+	hasJetStream, _ := a.nc.ConnectedServerJetStream()
+	domain := jsapi.Domain(a.prefix)
+	crossesLink := !hasJetStream || domain != "" && domain != a.nc.ConnectedDomain()
+	reply, limit := int64(base64.StdEncoding.EncodedLen(int(n)))+chunkOverhead, a.nc.MaxPayload()
+	if !crossesLink || reply <= limit || !a.nc.IsConnected() {
+		return nil
+	}
+	return fmt.Errorf("a chunk takes %d bytes, and this leaf node's max_payload is %d; raise it to that of the hub",
+		reply, limit)
+}
+
+// chunkOverhead bounds the subject, header and JSON around a chunk.
+const chunkOverhead = 1 << 10
+
+// subjects returns the subjects that match filter and have a message, in any order.
+func (a api) subjects(ctx context.Context, stream, filter string) ([]string, error) {
+	// A server lists 100,000 subjects at once, whatever their size. Past the end it returns only their number.
+	_, total, err := a.listFrom(ctx, stream, filter, math.MaxInt32)
+	if err != nil || total == 0 {
+		return nil, err
+	}
+	if int64(total)*maxListed+replyOverhead > a.nc.MaxPayload() {
+		return a.walk(ctx, stream, filter)
+	}
+	all, _, err := a.listFrom(ctx, stream, filter, 0)
+	return all, err
+}
+
+// listFrom returns the matching subjects from an offset on, and the number of all.
+func (a api) listFrom(ctx context.Context, stream, filter string, offset int) (_ []string, total int, err error) {
+	var page struct {
+		Total   int
+		Cluster *jetstream.ClusterInfo
+		State   jetstream.StreamState
+	}
+	which := map[string]any{"subjects_filter": filter, "offset": offset}
+	if err := a.request(ctx, "STREAM.INFO."+stream, which, &page); err != nil {
+		return nil, 0, err
+	}
+	if c := page.Cluster; c != nil && c.Leader == "" && len(c.Replicas) > 0 {
+		return nil, 0, fmt.Errorf("%w: stream %s has no leader", objects.ErrUnavailable, stream)
+	}
+	return slices.Collect(maps.Keys(page.State.Subjects)), page.Total, nil
+}
+
+// walk is like subjects, but takes one request for each message.
+func (a api) walk(ctx context.Context, stream, filter string) ([]string, error) {
+	found := map[string]bool{}
+	for seq := uint64(1); ; {
+		m, err := a.message(ctx, stream, map[string]any{"seq": seq, "next_by_subj": filter})
+		if errors.Is(err, objects.ErrNotFound) {
+			return slices.Collect(maps.Keys(found)), nil
+		} else if err != nil {
 			return nil, err
 		}
-		if c := page.Cluster; c != nil && c.Leader == "" && len(c.Replicas) > 0 {
-			return nil, fmt.Errorf("%w: stream %s has no leader", objects.ErrUnavailable, stream)
-		}
-		if all = slices.AppendSeq(all, maps.Keys(page.State.Subjects)); len(all) >= page.Total || len(page.State.Subjects) == 0 {
-			return all, nil
-		}
+		found[m.Subject], seq = true, m.Seq+1
 	}
 }

@@ -65,9 +65,14 @@ func (s *store) route(ctx context.Context) (route, error) {
 // replaceMeta replaces an object's metadata, provided that its sequence number is expect.
 func (s *store) replaceMeta(ctx context.Context, via route, meta jetstream.ObjectInfo, expect uint64) error {
 	subject := s.metaSubject(meta.Name)
-	_, err := s.publishJSON(ctx, via(subject), meta, &expect)
-	if errors.Is(err, objects.ErrConflict) && via(subject) != subject {
-		// Older clusters check the condition before they map the subject. A store in another domain refuses this write.
+	m, err := replacement(via(subject), meta, &expect)
+	if err != nil {
+		return err
+	}
+	// Older clusters check the condition before they map the subject, so it names the stored one.
+	m.Header.Set(jetstream.ExpectedLastSubjSeqSubjHeader, subject)
+	if _, err = s.publish(ctx, m); errors.Is(err, objects.ErrConflict) && via(subject) != subject {
+		// nats-server 2.10 ignores that header. A store in another domain refuses this write.
 		_, err = s.publishJSON(ctx, subject, meta, &expect)
 	}
 	return err
@@ -88,7 +93,8 @@ func (s *store) upload(ctx context.Context, key string, r io.Reader) (_ entry, e
 	meta := jetstream.ObjectInfo{ObjectMeta: jetstream.ObjectMeta{Name: b.name()}, Bucket: s.name, NUID: b.ID, Deleted: true}
 	b.First, err = s.publishJSON(ctx, via(s.metaSubject(b.name())), meta, nil)
 	if errors.Is(err, nats.ErrNoResponders) && s.kvPrefix != "" {
-		return entry{}, fmt.Errorf("%w; if the store is in another JetStream domain, connect to that domain", err)
+		return entry{}, fmt.Errorf("%w; if the store is in another JetStream domain, let the leaf link pass %s, "+
+			"or connect to that domain", err, via("$O."+s.name+".>"))
 	} else if err != nil {
 		return entry{}, err
 	}

@@ -161,6 +161,11 @@ func (s *store) GetFrom(ctx context.Context, key string, offset int64) (io.ReadC
 	if err != nil {
 		return nil, objects.Info{}, err
 	}
+	if e.Blob != nil {
+		if err := s.checkChunk(min(e.Blob.Chunk, e.Size)); err != nil {
+			return nil, objects.Info{}, err
+		}
+	}
 	r := s.content(ctx, e, offset)
 	// The key outlives an object that was purged, or lost with its stream. A caller would retry that for ever.
 	if _, err := r.Read(nil); errors.Is(err, errNoChunk) || errors.Is(err, objects.ErrNoBucket) {

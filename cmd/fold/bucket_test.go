@@ -144,10 +144,10 @@ func TestServersSetUpAsOwner(t *testing.T) {
 		if c := d.info("KV_edge").Config; c.MaxBytes != 6<<20 || c.MaxMsgsPerSubject != 2 || c.AllowAtomicPublish != v.AtLeast(12) {
 			t.Errorf("the settings are %+v", c)
 		}
-		d.expect(1, "check edge --fix --max-bytes 60MB", "the fix failed", "smaller --max-bytes")
+		d.expect(1, "check edge --fix --yes --max-bytes 60MB", "the fix failed", "smaller --max-bytes")
 		d.expect(1, "check edge --fix --replicas 3", "in no cluster")
 		if !v.AtLeast(11) { // it ignores the setting
-			d.expect(1, "check edge --fix --ttls", "upgrade")
+			d.expect(1, "check edge --fix --yes --ttls", "does not show it", "upgrade")
 		}
 
 		// The bucket is lost, and comes back in memory.

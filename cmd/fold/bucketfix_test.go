@@ -41,11 +41,11 @@ func TestServersMoveOnlyWhatFits(t *testing.T) {
 		d.expect(0, "create edge --max-bytes 49MB --with none")
 
 		created := d.info("KV_edge-owners").Created
-		d.expect(1, "check edge --fix", "fixed: changed stream KV_edge-fleet from memory storage to file storage", "was not moved", "needs 1.0 MiB")
+		d.expect(1, "check edge --fix --yes", "fixed: changed stream KV_edge-fleet from memory storage to file storage", "was not moved", "needs 1.0 MiB")
 		if !d.info("KV_edge-owners").Created.Equal(created) {
 			t.Error("the heartbeats were deleted, although the account has no room for them")
 		}
-		d.expect(0, "check edge --fix --max-bytes 5MB --with permit",
+		d.expect(0, "check edge --fix --yes --max-bytes 5MB --with permit",
 			`fixed: changed bucket "edge" from --max-bytes 49MB to --max-bytes 5MB`, "fixed: changed stream KV_edge-owners", "fixed: created stream KV_edge-permit")
 	})
 }
@@ -127,11 +127,11 @@ func TestServersSideBucketsGiveWayToTheData(t *testing.T) {
 			}
 		}
 
-		d.expect(1, "check edge --fix --max-bytes 49MB")
+		d.expect(1, "check edge --fix --yes --max-bytes 49MB")
 		wantLimits(roster.MaxBytes, store)
-		d.expect(0, "check edge --fix --max-bytes 20MB", "lowered the size limit of stream KV_edge-fleet")
+		d.expect(0, "check edge --fix --yes --max-bytes 20MB", "lowered the size limit of stream KV_edge-fleet")
 		wantLimits(1<<20, store)
-		d.expect(0, "check edge --fix --max-bytes 40MB", "lowered the size limit of stream OBJ_edge-artifacts")
+		d.expect(0, "check edge --fix --yes --max-bytes 40MB", "lowered the size limit of stream OBJ_edge-artifacts")
 		wantLimits(1<<20, 2<<20)
 	})
 }

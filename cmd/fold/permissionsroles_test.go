@@ -117,7 +117,8 @@ func (u roleUser) connect(t *testing.T, p *natstest.Process) jetstream.JetStream
 // work does everything that the role is for, and returns the first error.
 func (u roleUser) work(ctx context.Context, t *testing.T, js, admin jetstream.JetStream) error {
 	if u.role == "owner" {
-		for _, cfg := range []natskv.BucketConfig{{AtomicPublish: natskv.Off}, {TurnOnAtomicPublish: u.version.AtLeast(12)}} {
+		// A single older server would change the creation time, so the option is refused there.
+		for _, cfg := range []natskv.BucketConfig{{AtomicPublish: natskv.Off}, {TurnOnAtomicPublish: u.version.AtLeast(15)}} {
 			if _, err := natskv.Open(ctx, js, u.name, cfg); err != nil {
 				return err
 			}

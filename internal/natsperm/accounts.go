@@ -43,6 +43,7 @@ func (u User) Accounts() (string, error) {
 		}
 		if slices.Contains(u.Roles, Syncer) {
 			warnings += "# A syncer can erase the bucket by a rollup header, unless you run: nats stream edit KV_" + bucket + " --no-allow-rollup\n"
+			warnings += "# Upgrade a single nats-server before 2.14.6 first, or nodes may stop at its next restart.\n"
 		}
 	}
 	return warnings + fmt.Sprintf("accounts: {\n  DATA: {\n    jetstream: enabled\n%v  }\n  NODES: {\n%v  }\n}\n", data, nodes), nil

@@ -12,6 +12,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -97,8 +98,17 @@ func (b *Bucket) enableAtomicPublish(ctx context.Context, info *jetstream.Stream
 	if !b.cfg.TurnOnAtomicPublish || info.Config.AllowAtomicPublish {
 		return info, nil
 	}
-	if level := b.api.serverLevel(ctx); level < levelAtomicPublish {
+	// During an upgrade the meta leader may be newer than the bucket's leader, which would take the bucket offline.
+	level := min(b.api.serverLevel(ctx), levelOfVersion(jsapi.LeaderVersion(info)))
+	if level < levelAtomicPublish {
 		return nil, &kv.UnsupportedError{Op: "turn on atomic publish", Setting: "AtomicPublish", Detail: "the server has no atomic publish; it needs nats-server 2.12"}
+	}
+	if jsapi.EditChangesCreated(info) {
+		command := b.api.checkCommand(b.stream, "--fix", "--yes", "--batches")
+		return nil, &kv.UnsupportedError{
+			Op: "turn on atomic publish", Setting: "ServerVersion", Detail: jsapi.EditRisk,
+			Advice: "upgrade the server; or run " + command + ", and expect to need adopt-log --fleet after that restart",
+		}
 	}
 	var reply struct {
 		Config map[string]json.RawMessage `json:"config"`

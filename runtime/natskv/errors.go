@@ -167,6 +167,14 @@ func (b *Bucket) fixCommand(flag string) string {
 	return b.api.checkCommand(b.stream, "--fix", flag) + b.createKeyValueWarning()
 }
 
+// editWarning returns a clause for a hint that edits the bucket with another tool, which does not warn as fold does.
+func (b *Bucket) editWarning() string {
+	if s := b.settings.Load(); s == nil || !jsapi.EditChangesCreated(s.StreamInfo) {
+		return ""
+	}
+	return "; upgrade the server first, since " + jsapi.EditRisk
+}
+
 // createKeyValueWarning returns a clause for a hint that changes the bucket's settings. It is empty for a bucket with batches,
 // for which CreateKeyValue of nats.go fails already.
 func (b *Bucket) createKeyValueWarning() string {

@@ -191,6 +191,7 @@ func (b *Bucket) fenceLimitError(err error) error {
 		no.Setting, no.Advice = "MaxBytes", fmt.Sprintf("delete rows and run `nats kv compact %s`, or raise the limit that %s shows, by adding --fix and a larger --max-bytes", b.name, b.api.checkCommand(b.stream))
 	case full && strings.Contains(api.Description, "maximum messages"):
 		no.Setting, no.Advice = "MaxMsgs", fmt.Sprintf("delete rows and run `nats kv compact %s`, or remove the limit: `nats stream edit %s --max-msgs=-1`", b.name, b.stream)
+		no.Advice += b.editWarning()
 	default:
 		return err
 	}
@@ -206,7 +207,8 @@ func (b *Bucket) checkFenceable(c *jetstream.StreamConfig) error {
 	case c.Mirror != nil:
 		return refuse("Mirror", "is a mirror of stream "+c.Mirror.Name, "fence the bucket that it mirrors")
 	case len(c.Sources) > 0:
-		return refuse("Sources", "sources messages from other streams, which bypass the fence", "run `nats stream edit "+b.stream+" --interactive` and remove its sources")
+		return refuse("Sources", "sources messages from other streams, which bypass the fence",
+			"run `nats stream edit "+b.stream+" --interactive` and remove its sources"+b.editWarning())
 	case c.Retention != jetstream.LimitsPolicy:
 		return refuse("Retention", fmt.Sprintf("has retention %v, which removes consumed messages", c.Retention), "re-create the bucket with the retention \"limits\"")
 	case !c.AllowAtomicPublish:

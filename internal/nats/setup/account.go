@@ -25,6 +25,8 @@ type Room struct {
 	MaxBytesRequired bool  `json:"max_bytes_required"`
 
 	maxStreamBytes int64
+	// maxConsumers limits the folds of each stream, if it is above 0.
+	maxConsumers int
 	// copies is how often a stream's size counts. Without tiers, each replica does.
 	copies int64
 }
@@ -68,6 +70,10 @@ func roomIn(account *jetstream.AccountInfo, c *config) *Room {
 	}
 	limits := tier.Limits
 	r.Streams, r.MaxStreams, r.MaxBytesRequired = tier.Streams, limits.MaxStreams, limits.MaxBytesRequired
+	r.maxConsumers = limits.MaxConsumers
+	if single, ok := account.Tiers["R1"]; ok { // a fold's consumer has one replica
+		r.maxConsumers = single.Limits.MaxConsumers
+	}
 	if r.MaxStreams <= 0 {
 		r.MaxStreams = -1
 	}
@@ -229,4 +235,29 @@ func (r *Room) findings(absent []side.Kind) (all []Finding) {
 		all = append(all, Finding{Level: Note, Subject: "account", Topic: "room", Text: text, Hint: "if you need those, " + hint})
 	}
 	return all
+}
+
+// defaultMaxConsumers is the limit of nats-server 2.15 for a stream, if neither it nor its account has one.
+const defaultMaxConsumers = 1000
+
+// consumerFindings reports a limit of consumers that is not the bucket's own, and keeps folds out or soon will.
+// ofAccount is the account's limit. info is nil if the bucket is absent.
+func (b *Bucket) consumerFindings(info *jetstream.StreamInfo, ofAccount int) []Finding {
+	if info == nil {
+		return nil
+	}
+	const need = "each fold needs one, and another during an audit"
+	used := info.State.Consumers
+	if nearlyFull(int64(used), int64(ofAccount)) {
+		return []Finding{{
+			Level: Problem, Subject: "account", Topic: "consumers", Hint: "raise the account's max_consumers",
+			Text: fmt.Sprintf("%v has %d of the %d consumers that the account allows it; %s", b, used, ofAccount, need),
+		}}
+	}
+	hasDefault := ofAccount <= 0 && info.Config.MaxConsumers <= 0 && !before(b.serverVersion(info), 15, 0)
+	if hasDefault && nearlyFull(int64(used), defaultMaxConsumers) && used <= defaultMaxConsumers {
+		return []Finding{b.finding(Problem, "full", "run: "+b.fixCommand("--max-consumers", "100000"),
+			"has %d of the %d consumers that the server allows by default; %s", used, defaultMaxConsumers, need)}
+	}
+	return nil
 }

@@ -125,6 +125,9 @@ func (b *Bucket) String() string {
 
 // update changes some settings, by their names in JSON. It returns once the replicas have the bucket's contents.
 func (b *Bucket) update(ctx context.Context, changes map[string]any) error {
+	if err := b.checkKnown(ctx, changes); err != nil {
+		return err
+	}
 	api := side.API{Request: b.request, HasCode: hasCode}
 	if err := api.UpdateStream(ctx, b.stream, changes); err != nil {
 		return err
@@ -147,7 +150,7 @@ func (b *Bucket) await(ctx context.Context, what string, done func(*jetstream.St
 // replicated reports whether a stream is on as many servers as it should be, and those that are up have its messages.
 func replicated(info *jetstream.StreamInfo) bool {
 	c := info.Cluster
-	if !clustered(info) {
+	if !jsapi.Clustered(info) {
 		return true
 	}
 	behind := func(r *jetstream.PeerInfo) bool { return !r.Current && !isDown(r) }

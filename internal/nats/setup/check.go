@@ -19,7 +19,7 @@ type Wanted struct {
 	Settings Settings
 	// Kinds are the side buckets that must exist. Others are checked if they do.
 	Kinds []side.Kind
-	// MayEvict lets Fix change a setting so that the server removes values.
+	// MayEvict lets Fix change a setting so that the server removes values, or gives the bucket a new creation time.
 	MayEvict bool
 	// AcceptRoster lets Fix declare the roster complete after a move that was interrupted.
 	AcceptRoster bool
@@ -46,12 +46,16 @@ func (b *Bucket) Check(ctx context.Context, want Wanted) (*Report, error) {
 		r.add(b.wantedFindings(info, want)...)
 		r.add(b.dataFindings(ctx, info)...)
 		absent = b.checkSides(ctx, r, b.checkMirror(ctx, r, info, want), want)
-		b.warnOfCreateKeyValue(r.Findings, settings)
 	}
 	if r.Account, err = b.room(ctx, settings, r.Streams); err != nil {
 		r.add(b.unchecked("account", "room", err))
 	} else {
 		r.add(r.Account.findings(absent)...)
+		r.add(b.consumerFindings(info, r.Account.maxConsumers)...)
+	}
+	if info != nil {
+		b.warnOfCreateKeyValue(r.Findings, settings)
+		b.guardCreationTime(r.Findings, info, want.MayEvict)
 	}
 	r.OK = !r.Has(Problem) && !r.Has(Unchecked)
 	return r, nil

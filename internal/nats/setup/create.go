@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -145,6 +146,9 @@ func (b *Bucket) matches(info *jetstream.StreamInfo, want Settings, mirror *jets
 	if suitsCreateKeyValue(have) && strings.Contains(hint, " --fix") {
 		hint = beforeChange + hint
 	}
+	if jsapi.EditChangesCreated(info) && strings.Contains(hint, " --fix") {
+		hint = confirming(hint)
+	}
 	return refuse(hint, "%v exists with %s, not %s", b, flags(differ, have), flags(differ, to))
 }
 
@@ -237,7 +241,7 @@ func (b *Bucket) createSide(ctx context.Context, k side.Kind) error {
 func (b *Bucket) createData(ctx context.Context, c *config, want Settings) (err error) {
 	if c.Mirror != nil {
 		err = b.createMirror(ctx, *c)
-	} else {
+	} else if want, err = b.fitCluster(ctx, c, want); err == nil {
 		_, err = natskv.Open(ctx, b.js, b.name, bucketConfig(c, want))
 	}
 	if err == nil {

@@ -5,11 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -25,7 +25,7 @@ func (b *Bucket) wantedFindings(info *jetstream.StreamInfo, want Wanted) (all []
 			f.Hint = "no server can change that; leave the flag out, or create another bucket and fill it from a node's store; see fold put-back --help"
 		case name == "max_bytes" && to.MaxBytes > 0 && to.MaxBytes < int64(info.State.Bytes):
 			f.Hint = fmt.Sprintf("the server would delete rows to fit that; give more than the %s that the bucket holds", size(info.State.Bytes))
-		case name == "num_replicas" && to.Replicas > 1 && !clustered(info): // older servers would accept it, and keep one copy
+		case name == "num_replicas" && to.Replicas > 1 && !jsapi.Clustered(info): // older servers would accept it, and keep one copy
 			f.Hint = "its server is in no cluster; each replica needs a server of its own in one cluster"
 		case evicts(name, have, to) && info.State.Msgs > 0 && !want.MayEvict:
 			f.Hint = "the server will delete values for that; if you agree, run: " + b.fixCommand(s.flag(to), "--yes")
@@ -36,12 +36,6 @@ func (b *Bucket) wantedFindings(info *jetstream.StreamInfo, want Wanted) (all []
 		all = append(all, f)
 	}
 	return all
-}
-
-// clustered reports whether a stream's server is in a cluster. A leaf node that is in none reports its own name as the cluster's.
-func clustered(info *jetstream.StreamInfo) bool {
-	c := info.Cluster
-	return c != nil && c.Name != "" && (c.Name != c.Leader || len(c.Replicas) > 0)
 }
 
 // evicts reports whether the change of one setting makes the server remove values that it would have kept.
@@ -112,8 +106,10 @@ func (b *Bucket) sizeFindings(ctx context.Context, bound *natskv.Bucket, c *conf
 	if small == nil {
 		return nil
 	}
-	f := Finding{Level: Problem, Subject: b.stream, Topic: "size", Text: small.Error(), Hint: small.Hint()}
-	if !small.ByCount {
+	f := Finding{Level: Problem, Subject: b.stream, Topic: "size", Text: small.Error()}
+	if small.ByCount { // without the warning for older servers, which guardCreationTime adds where it applies
+		f.Hint = "run: nats stream edit " + b.stream + " --max-msgs=-1"
+	} else {
 		f.Hint = "run: " + b.fixCommand("--max-bytes", sizeFlag(int64(small.BetterBytes())))
 	}
 	return []Finding{f}
@@ -155,7 +151,7 @@ func (b *Bucket) featureFindings(info *jetstream.StreamInfo) (all []Finding) {
 	if c.Mirror != nil {
 		return nil
 	}
-	if c.Replicas == 1 && clustered(info) && len(b.js.Conn().Servers()) >= 3 {
+	if c.Replicas == 1 && jsapi.Clustered(info) && len(b.js.Conn().Servers()) >= 3 {
 		note("availability", "to survive the loss of a server", "--replicas 3", "is on only one server of its cluster")
 	}
 	if discardsOld(c) {
@@ -170,7 +166,11 @@ func (b *Bucket) featureFindings(info *jetstream.StreamInfo) (all []Finding) {
 		all = append(all, b.finding(Note, "republish", hint, text))
 	}
 	if !c.AllowAtomicPublish {
-		note("batches", "to allow batches", "--batches", "allows no batches, fences or elections")
+		purpose := "to allow batches"
+		if jsapi.Clustered(info) {
+			purpose += " once every server runs nats-server 2.12.1 or later"
+		}
+		note("batches", purpose, "--batches", "allows no batches, fences or elections")
 	}
 	if c.MaxAge > 0 && c.SubjectDeleteMarkerTTL == 0 && (c.Storage == jetstream.FileStorage || !c.AllowMsgTTL) {
 		note("markers", "for fences and elections", "--marker-ttl 1s", "has a max age and no markers, so it can't keep a fencing token")
@@ -194,9 +194,7 @@ func (b *Bucket) warnOfCreateKeyValue(findings []Finding, c *config) {
 		return
 	}
 	for i := range findings {
-		f := &findings[i]
-		changes := strings.Contains(f.Hint, " --fix") || strings.Contains(f.Hint, "nats stream edit")
-		if changes && f.Subject == b.stream && f.Topic != leftoverTopic {
+		if f := &findings[i]; b.editsData(*f) {
 			f.Hint, f.doneHint = beforeChange+f.Hint, afterChange
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/nats/side"
@@ -56,6 +57,18 @@ func TestRoomCountsReplicasUnlessTiered(t *testing.T) {
 	} {
 		if got := fmt.Sprint(roomIn(c.account, &c.data).admit(&c.data, []side.Kind{side.Roster})); !strings.Contains(got, c.want) {
 			t.Errorf("%d bytes, %d replicas: got %s, want %s", c.data.MaxBytes, c.data.Replicas, got, c.want)
+		}
+	}
+}
+
+func TestConsumersAtTheServersDefaultLimit(t *testing.T) {
+	nc := new(nats.Conn)
+	js, _ := jetstream.New(nc)
+	for used, want := range map[int]int{899: 0, 1000: 1, 1001: 0} {
+		info := &jetstream.StreamInfo{State: jetstream.StreamState{Consumers: used}}
+		info.Config.Metadata = map[string]string{"_nats.ver": "2.15.3"}
+		if got := Of(js, "edge").consumerFindings(info, -1); len(got) != want {
+			t.Errorf("%d consumers: got %v, want %d findings", used, got, want)
 		}
 	}
 }

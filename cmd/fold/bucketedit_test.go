@@ -107,7 +107,8 @@ func TestBucketCheckReportsTheAccountsLimitOfConsumers(t *testing.T) {
 	d.expect(0, "create edge --with none")
 	for i := range 2 {
 		d.expect(0, "check edge", "No problems")
-		_, err := d.js.CreateConsumer(testkit.Context(t), "KV_edge", jetstream.ConsumerConfig{Durable: fmt.Sprint("c", i)})
+		config := jetstream.ConsumerConfig{Durable: fmt.Sprint("c", i)}
+		_, err := d.js.CreateConsumer(testkit.Context(t), "KV_edge", config)
 		testkit.Must(t, err)
 	}
 	d.expect(1, "check edge", "2 of the 2 consumers that the account allows", "max_consumers")

@@ -107,7 +107,7 @@ func (b *Bucket) enableAtomicPublish(ctx context.Context, info *jetstream.Stream
 		command := b.api.checkCommand(b.stream, "--fix", "--yes", "--batches")
 		return nil, &kv.UnsupportedError{
 			Op: "turn on atomic publish", Setting: "ServerVersion", Detail: jsapi.EditRisk,
-			Advice: "upgrade the server; or run " + command + ", and expect to need adopt-log --fleet after that restart",
+			Advice: "upgrade the server; or run " + command + ", and adopt-log --fleet after that restart",
 		}
 	}
 	var reply struct {

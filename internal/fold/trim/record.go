@@ -64,8 +64,8 @@ func (e *TooSmallError) BetterBytes() uint64 { return max(2*e.Limit.Bytes, 4<<20
 // Hint returns advice for the operator.
 func (e *TooSmallError) Hint() string {
 	if e.ByCount {
-		return fmt.Sprintf("if NATS is a single server before 2.14.6, upgrade it, or nodes may stop at its next restart; "+
-			"then run: nats stream edit KV_%s --max-msgs=-1", e.Bucket)
+		return fmt.Sprintf("if NATS is a single server before 2.14.6, upgrade it, "+
+			"or nodes may stop at its next restart; then run: nats stream edit KV_%s --max-msgs=-1", e.Bucket)
 	}
 	return fmt.Sprintf("run: fold bucket check %s --fix --max-bytes %d", e.Bucket, e.BetterBytes())
 }

@@ -78,7 +78,8 @@ func (b *Bucket) checkKnown(ctx context.Context, changes map[string]any) error {
 				version = "2.10.0"
 			}
 			if before(version, minor, 0) {
-				return refuse(upgrade, "a server of the cluster runs a nats-server before 2.%d, and lacks %s", minor, name)
+				const text = "a server of the cluster runs a nats-server before 2.%d, and lacks %s"
+				return refuse(upgrade, text, minor, name)
 			}
 		}
 	}

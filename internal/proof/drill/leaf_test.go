@@ -168,7 +168,9 @@ func (l *layout) uploadStaysAtItsSite() {
 	s, err = natsstore.Open(hub, "backup", objects.Options{})
 	testkit.Must(l, err)
 	want := strings.Repeat("y", 1<<20)
-	l.await("an upload from a site to the hub", 0, func() bool { return s.Put(l.ctx(), "a", strings.NewReader(want)) == nil })
+	l.await("an upload from a site to the hub", 0, func() bool {
+		return s.Put(l.ctx(), "a", strings.NewReader(want)) == nil
+	})
 	r, _, err := s.Get(l.ctx(), "a")
 	testkit.Must(l, err)
 	defer r.Close()

@@ -77,7 +77,8 @@ func TestChunkThatWouldCloseALeafLinkIsRefused(t *testing.T) {
 	atHub, atLeaf := acrossLeaf(t, 1<<20)
 	data := noise(300 << 10)
 	testkit.Must(t, atHub.Put(t.Context(), "large", bytes.NewReader(data)))
-	if _, _, err := atLeaf.Get(t.Context(), "large"); err == nil || !strings.Contains(err.Error(), "max_payload is 65536") {
+	_, _, err := atLeaf.Get(t.Context(), "large")
+	if err == nil || !strings.Contains(err.Error(), "max_payload is 65536") {
 		t.Errorf("got %v, want an error that names max_payload", err)
 	}
 	testkit.Must(t, atLeaf.Put(t.Context(), "fitting", bytes.NewReader(data)))

@@ -94,7 +94,8 @@ func (p Pair) lastAtOrigin(ctx context.Context, slack uint64, upTo ...uint64) ([
 		var revisions []uint64
 		for i := range searches {
 			s := &searches[i]
-			if found[i] = s.found; s.isDone(slack) {
+			found[i] = s.found
+			if s.isDone(slack) {
 				continue
 			}
 			more, err := s.probes(ctx, p.Mirror, round)
@@ -149,7 +150,8 @@ func lastRow(ctx context.Context, mirror Log, after, upTo uint64) (row kv.KeyVer
 			if m.Version.Seq() > upTo {
 				break
 			}
-			if scanned++; isRow(m) && m.TTL == 0 {
+			scanned++
+			if isRow(m) && m.TTL == 0 {
 				row = m
 			}
 		}

@@ -280,18 +280,20 @@ func TestAWaitFindsALossAmongAnyWrites(t *testing.T) {
 }
 
 func TestALostWriteIsFoundAmongPurgedMarkers(t *testing.T) {
-	s := &site{mirror: newKeyedLog(), origin: newKeyedLog()}
-	s.put("row", 10)
-	mark := s.mirror.head()
-	s.sessions("before", 40)
-	// The origin has used this revision for a message that is purged, so only a read of the key shows the loss.
-	lost := kv.Update{Key: "row3", Version: kv.Revision(s.mirror.head() + 1), UnixNano: 1, Op: kv.OpDelete}
-	s.mirror.store(lost)
-	s.sessions("after", 40)
-	r, err := CompareOnce(t.Context(), Pair{Mirror: s.mirror, Origin: s.origin}, Result{Mark: mark}, Differs)
-	if want := lost.Version.Seq() - 1; err != nil || r.Key != lost.Key || r.Mark != want {
-		t.Errorf("the result is %+v, %v; want the key %s and the mark %d", r, err, lost.Key, want)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		s := &site{mirror: newKeyedLog(), origin: newKeyedLog()}
+		s.put("row", 10)
+		mark := s.mirror.head()
+		s.sessions("before", 40)
+		// The origin has used this revision for a message that is purged, so only a read of the key shows the loss.
+		lost := kv.Update{Key: "row3", Version: kv.Revision(s.mirror.head() + 1), UnixNano: 1, Op: kv.OpDelete}
+		s.mirror.store(lost)
+		s.sessions("after", 40)
+		r, err := CompareOnce(t.Context(), Pair{Mirror: s.mirror, Origin: s.origin}, Result{Mark: mark}, Differs)
+		if want := lost.Version.Seq() - 1; err != nil || r.Key != lost.Key || r.Mark != want {
+			t.Errorf("the result is %+v, %v; want the key %s and the mark %d", r, err, lost.Key, want)
+		}
+	})
 }
 
 func TestTheMirrorDoesNotChangeWhatASearchFinds(t *testing.T) {

@@ -24,6 +24,9 @@ func FleetRights(bucket string) []Right {
 	return []Right{
 		{apiPrefix + "STREAM.INFO.KV_" + bucket, all, "Open the bucket"},
 		{apiPrefix + "STREAM.MSG.GET.KV_" + bucket, askers, "Read the write that the nodes should have"},
+		{apiPrefix + "CONSUMER.CREATE.KV_" + bucket + ".>", askers, "Read it over a leaf link, if it may be large"},
+		{apiPrefix + "CONSUMER.MSG.NEXT.KV_" + bucket + ".>", askers, "Fetch it"},
+		{apiPrefix + "CONSUMER.DELETE.KV_" + bucket + ".>", askers, "End that read"},
 		{apiPrefix + "STREAM.CREATE" + roster, []Role{Owner}, "Create the roster"},
 		{apiPrefix + "STREAM.INFO" + roster, append([]Role{Owner}, all...), "Open the roster"},
 		{apiPrefix + "STREAM.MSG.GET" + roster, all, "Read the roster"},

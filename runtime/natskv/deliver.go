@@ -36,7 +36,7 @@ const (
 // read reads one message from the stream leader. found is false if there is none.
 func (b *Bucket) read(ctx context.Context, req msgGetRequest) (msg storedMsg, found bool, err error) {
 	info := b.api.reach.lastInfo()
-	if b.isOwnRecord(req) || info != nil && b.anyReplyFits(info) {
+	if b.isOwnRecord(req) || (info != nil && b.anyReplyFits(info)) {
 		return b.api.message(ctx, b.stream, req)
 	}
 	// A revision's message never changes, so an earlier reading of the bucket's size still bounds it.
@@ -49,8 +49,15 @@ func (b *Bucket) read(ctx context.Context, req msgGetRequest) (msg storedMsg, fo
 	}
 	ctx, cancel := b.deadline(ctx)
 	defer cancel()
-	if info, err = b.api.streamInfo(ctx, b.stream); err != nil {
+	var listKey any
+	if req.LastFor != "" && !strings.HasSuffix(req.LastFor, ">") {
+		listKey = map[string]string{"subjects_filter": req.LastFor}
+	}
+	if info, err = b.api.streamInfoWith(ctx, b.stream, listKey); err != nil {
 		return storedMsg{}, false, err
+	}
+	if listKey != nil && len(info.State.Subjects) == 0 {
+		return storedMsg{}, false, nil
 	}
 	if b.anyReplyFits(info) || b.isSmall(info.State.Bytes) || b.isSmallInMirror(ctx, req, info.State.LastSeq) {
 		return b.api.message(ctx, b.stream, req)
@@ -61,13 +68,15 @@ func (b *Bucket) read(ctx context.Context, req msgGetRequest) (msg storedMsg, fo
 // isOwnRecord reports whether req asks for a message that fold has written for itself. Those are small.
 func (b *Bucket) isOwnRecord(req msgGetRequest) bool {
 	key, ok := strings.CutPrefix(req.LastFor+req.NextFor, b.prefix)
-	return b.api.heartbeats || ok && kv.Reserved(key)
+	return b.api.heartbeats || (ok && kv.Reserved(key))
 }
 
 // anyReplyFits reports whether no message of the stream can close a link.
 func (b *Bucket) anyReplyFits(info *jetstream.StreamInfo) bool {
-	limit := info.Config.MaxMsgSize
-	return side.Describes(info.Config.Description) || jsapi.Local(b.api.nc, info) || limit > 0 && b.isSmall(uint64(limit))
+	if side.Describes(info.Config.Description) || jsapi.Local(b.api.nc, info) {
+		return true
+	}
+	return info.Config.MaxMsgSize > 0 && b.isSmall(uint64(info.Config.MaxMsgSize))
 }
 
 func (b *Bucket) isSmall(bytes uint64) bool {
@@ -84,7 +93,7 @@ func (b *Bucket) isSmallInMirror(ctx context.Context, req msgGetRequest, last ui
 	giveUp := time.Now().Add(mirrorWait)
 	for tries := 0; ; tries++ {
 		info, err := m.api.streamInfo(ctx, m.stream)
-		if err != nil || info.State.LastSeq > last && !mirrorsAfter(info, b.api.reach.lastInfo()) {
+		if err != nil {
 			return false
 		}
 		if info.State.LastSeq >= last {
@@ -98,12 +107,6 @@ func (b *Bucket) isSmallInMirror(ctx context.Context, req msgGetRequest, last ui
 	return err == nil && b.isSmall(msg.size())
 }
 
-// mirrorsAfter reports whether a mirror's last message is no older than its origin's. A mirror that is ahead with an
-// older one has copied messages that the origin has lost.
-func mirrorsAfter(mirror, origin *jetstream.StreamInfo) bool {
-	return !mirror.State.LastTime.Before(origin.State.LastTime)
-}
-
 // readLarge is read for a message that may be large. A cluster places a consumer on any replica, and one that lags
 // would deliver a stale message. So such a replica only shows whether the message is small enough to ask the leader.
 func (b *Bucket) readLarge(
@@ -112,14 +115,16 @@ func (b *Bucket) readLarge(
 	c := b.newConsumerConfig(&info.Config, kv.AllKeys(), "last")
 	c.FilterSubject = req.LastFor
 	if req.LastFor == "" {
-		c.DeliverPolicy, c.OptStartSeq, c.FilterSubject = "by_start_sequence", req.Seq, strings.TrimPrefix(req.NextFor, ">")
+		c.DeliverPolicy, c.OptStartSeq = "by_start_sequence", req.Seq
+		c.FilterSubject = strings.TrimPrefix(req.NextFor, ">")
 	}
 	isLeader := func(server string) bool {
 		return info.Config.Replicas <= 1 || info.Cluster == nil || server == info.Cluster.Leader
 	}
 	for large := false; ; large = true {
-		msg, server, err := b.deliver(ctx, info, c, func(server string) bool { return !large || isLeader(server) })
-		if exact := req.LastFor == "" && req.NextFor == ""; msg.Seq < req.Seq || exact && msg.Seq != req.Seq {
+		wanted := func(server string) bool { return !large || isLeader(server) }
+		msg, server, err := b.deliver(ctx, info, c, wanted)
+		if exact := req.LastFor == "" && req.NextFor == ""; msg.Seq < req.Seq || (exact && msg.Seq != req.Seq) {
 			msg = storedMsg{}
 		}
 		switch {
@@ -183,7 +188,8 @@ func (b *Bucket) deliver(
 	}
 	if ack, ok := new(jsapi.AckParser).Parse(m.Reply); ok {
 		at := time.Unix(0, ack.UnixNano)
-		return storedMsg{Subject: m.Subject, Seq: ack.StreamSeq, Data: m.Data, Time: at, delivered: m.Header}, server, nil
+		msg = storedMsg{Subject: m.Subject, Seq: ack.StreamSeq, Data: m.Data, Time: at, delivered: m.Header}
+		return msg, server, nil
 	}
 	if code, text := jsapi.Status(m); code != statusNoMessages {
 		return msg, server, fmt.Errorf("pull a message: status %s %s", code, text)
@@ -192,27 +198,3 @@ func (b *Bucket) deliver(
 }
 
 const statusNoMessages = "404"
-
-// FirstAfter returns the first message that was written after a time, without its value. It returns kv.ErrKeyNotFound
-// if there is none. Any replica may answer. It is for the packages of this module.
-func (b *Bucket) FirstAfter(ctx context.Context, unixNano int64) (kv.KeyVersion, error) {
-	ctx, cancel := b.deadline(ctx)
-	defer cancel()
-	if err := b.ready(ctx); err != nil {
-		return kv.KeyVersion{}, err
-	}
-	info, start := b.settings.Load().StreamInfo, time.Unix(0, unixNano+1).UTC()
-	c := b.newConsumerConfig(&info.Config, kv.AllKeys(), "by_start_time")
-	c.OptStartTime, c.HeadersOnly = &start, true
-	msg, _, err := b.deliver(ctx, info, c, func(string) bool { return true })
-	if err == nil && msg.Seq == 0 {
-		err = kv.ErrKeyNotFound
-	}
-	if err != nil {
-		return kv.KeyVersion{}, fmt.Errorf("first message after %v: %w", start, asBucketError(b.name, err))
-	}
-	key := strings.TrimPrefix(msg.Subject, b.prefix)
-	u := kv.Update{Key: key, Version: kv.Revision(msg.Seq), UnixNano: msg.Time.UnixNano()}
-	b.applyHeaders(&u, msg.delivered, statedSize(msg.delivered, nil))
-	return keyVersionOf(&u), nil
-}

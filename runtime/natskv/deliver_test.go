@@ -2,7 +2,6 @@ package natskv_test
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 	"net/url"
 	"strings"
@@ -196,22 +195,5 @@ func TestSmallValuesAreReadOverALeafLinkWithoutAConsumer(t *testing.T) {
 					requests, consumers, c.requests, c.consumers)
 			}
 		})
-	}
-}
-
-func TestFirstAfter(t *testing.T) {
-	t.Parallel()
-	ctx, r := testkit.Context(t), rigOn(t, natskv.ConnectOptions{URL: natstest.New(t).URL()}, natskv.BucketConfig{})
-	r.put(t, "a", "1")
-	a, err := r.bucket.Entry(ctx, "a")
-	testkit.Must(t, err)
-	r.put(t, "b", "1")
-	want := r.put(t, "b", "2")
-	got, err := r.bucket.FirstAfter(ctx, a.UnixNano)
-	if err != nil || got.Key != "b" || got.Version.Seq() != want || got.Op != kv.OpPut {
-		t.Fatalf("got %+v (%v), want the put of key b at revision %d", got, err, want)
-	}
-	if got, err := r.bucket.FirstAfter(ctx, got.UnixNano); !errors.Is(err, kv.ErrKeyNotFound) {
-		t.Fatalf("after the last message: got %+v (%v), want kv.ErrKeyNotFound", got, err)
 	}
 }

@@ -114,6 +114,12 @@ func freePort(tb testing.TB) int {
 	return port
 }
 
+// FreeAddr returns a host and port of the loopback that are reserved until the test ends, for a configuration file.
+func FreeAddr(tb testing.TB) string {
+	tb.Helper()
+	return "127.0.0.1:" + strconv.Itoa(freePort(tb))
+}
+
 // Wait waits until all running servers follow a JetStream leader and have reported their capacity to it. Until then it
 // places no replica on them.
 func (c *Cluster) Wait(timeout time.Duration) error {

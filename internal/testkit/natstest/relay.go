@@ -32,6 +32,8 @@ type Relay struct {
 	muted       atomic.Bool
 	stall       atomic.Pointer[stall] // the latest
 	trigger     atomic.Pointer[trigger]
+	meter       atomic.Pointer[Meter]
+	accepted    atomic.Int64
 
 	mu    sync.Mutex
 	state RelayState
@@ -73,6 +75,7 @@ func StartRelay(q Quality, target func() string) (*Relay, error) {
 			if err != nil {
 				return
 			}
+			r.accepted.Add(1)
 			r.wg.Go(func() { r.serve(client) })
 		}
 	})
@@ -84,6 +87,12 @@ func (r *Relay) Addr() string { return r.listener.Addr().String() }
 
 // URL returns Addr as a NATS URL.
 func (r *Relay) URL() string { return "nats://" + r.Addr() }
+
+// Accepted returns how many connections the relay has accepted. It grows when a client reconnects.
+func (r *Relay) Accepted() int { return int(r.accepted.Load()) }
+
+// Meter makes m see the connections that the relay accepts from now on. They must be those of clients, without TLS.
+func (r *Relay) Meter(m *Meter) { r.meter.Store(m) }
 
 // Set breaks every connection, and decides what happens to new ones.
 func (r *Relay) Set(state RelayState) {
@@ -207,6 +216,9 @@ func (r *Relay) serve(client net.Conn) {
 	defer r.drop(server)
 	if r.track(server) != Carrying {
 		return
+	}
+	if m := r.meter.Load(); m != nil {
+		client = m.watch(client)
 	}
 	var wg sync.WaitGroup
 	var system atomic.Bool

@@ -34,7 +34,7 @@ LUCK       = $(GO) run ./internal/tools/luck -runs $(or $(RUNS),5) -busy $(or $(
 RACE       = CGO_ENABLED=1 GORACE=halt_on_error=1 $(GO) test -race -vet=off $(TESTFLAGS)
 
 # The compiler and the tests take less CPU if they collect garbage less often. The benchmarks keep Go's default.
-test test-long testtools luck luck-long race race-short checkgenerate vet api: export GOGC = 400
+test test-long testtools layouts luck luck-long race race-short checkgenerate vet api: export GOGC = 400
 
 # The last release, with which make api compares.
 RELEASED ?= fed4bfda
@@ -218,6 +218,10 @@ life: ## Run every feature at once on three nats-servers and ten nodes, through 
 .PHONY: life-mutants
 life-mutants: ## Check that a life catches a planted fault for each guarantee; ONLY=lease,trim
 	$(GO) run ./internal/proof/life/cmd/mutants -only '$(ONLY)' -jobs $(JOBS)
+
+.PHONY: layouts
+layouts: ## Run one scenario in each layout of servers, and check the manual's table and the costs; ONLY=mirror/put, FLAGS=-update
+	$(GO) test -vet=off $(TESTFLAGS) -count 1 -run '^TestLayouts$$/$(ONLY)' ./internal/proof/layouts $(FLAGS)
 
 .PHONY: stream-chaos
 stream-chaos: ## Kill, stall and cut three nats-servers and three nova nodes under load, and judge the log; SEED=n, TIME=2m

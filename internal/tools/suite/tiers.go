@@ -15,6 +15,7 @@ import (
 var harnesses = []string{
 	"internal/proof/crash",
 	"internal/proof/drill",
+	"internal/proof/layouts",
 	"internal/proof/life",
 	"internal/proof/modelcheck/cmd/models",
 	"internal/proof/modelcheck/models",

@@ -1,0 +1,343 @@
+package layouts
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/typedfold/fold"
+	"github.com/typedfold/fold/internal/testkit"
+	lbv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/lb/v1"
+	"github.com/typedfold/fold/internal/testkit/foldtest/gen/lb/v1/lbv1fold"
+	ownedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1"
+	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
+)
+
+// step is a part of the scenario.
+type step struct {
+	name string
+	row  string // in the manual's table
+	// run returns the first error of the product. It may call measure once, and must then be repeatable at the same cost.
+	run func(*run) error
+	// prepare, if not nil, runs before all steps, while the layout is still whole.
+	prepare func(*run) error
+	// warns is a part of the warnings that the step provokes.
+	warns string
+}
+
+// The rows of the manual's table that have several steps.
+const (
+	starts = "A first start, a restart, reads"
+	writes = "Single writes"
+	fences = "`Fence`, `Lead`"
+	fleet  = "`fold wait`, `--wait`"
+	nova   = "nova"
+)
+
+// The large values come last, since a link that they close would fail the steps after them.
+var steps = []step{
+	{name: "start", row: starts, run: firstStart, prepare: seed},
+	{name: "restart", row: starts, run: restart},
+	{name: "render", row: "`Render`", run: renderAgain, warns: errReload.Error()},
+	{name: "put", row: writes, run: put},
+	{name: "create", row: writes, run: create},
+	{name: "update", row: writes, run: updateRow},
+	{name: "mutate", row: writes, run: mutate},
+	{name: "delete", row: writes, run: deleteRow},
+	{name: "conflict", row: writes, run: conflict},
+	{name: "decline", row: writes, run: decline},
+	{name: "race", row: writes, run: race},
+	{name: "batch", row: "Batches", run: batch},
+	{name: "sync", row: "`Sync`", run: syncAndGet},
+	{name: "fence", row: fences, run: fence},
+	{name: "lead", row: fences, run: lead},
+	{name: "elect", row: "`Elect`", run: elect},
+	{name: "session", row: "Sessions", run: session},
+	{name: "apply", row: fleet, run: applyAndWait},
+	{name: "wait", row: fleet, run: waitForMany},
+	{name: "artifact", row: "Artifacts in NATS", run: startFromArtifact, prepare: evictRow},
+	{name: "append", row: nova, run: appendRecord, prepare: createStream},
+	{name: "read", row: nova, run: readRecord},
+	{name: "large-append", row: nova, run: largeAppend},
+	{name: "large", row: "Values up to `max_payload`", run: largeValue},
+}
+
+// The buckets.
+const (
+	edge     = "edge"
+	control  = "control"  // gets a fence
+	tunnels  = "tunnels"  // has the rows of sessions
+	evicting = "evicting" // has the tables of edge, and room for 64 kB
+)
+
+type edgeDB = fold.DB[lbv1fold.EdgeTables]
+
+func (r *run) edge() *edgeDB { return node(r, "edge", lbv1fold.Edge) }
+
+func route(host, backend string) *lbv1.Route { return &lbv1.Route{Host: host, Backend: backend} }
+
+func key(host string) lbv1fold.RouteKey { return lbv1fold.RouteKey{Host: host} }
+
+// serves returns an error unless a node has the route.
+func serves(ctx context.Context, tables lbv1fold.EdgeTables, host, backend string) error {
+	got, _, err := tables.Route.Get(ctx, key(host))
+	if err == nil && got.GetBackend() != backend {
+		return fmt.Errorf("%s has the backend %.20q, want %.20q", host, got.GetBackend(), backend)
+	}
+	return err
+}
+
+// background runs f until the step returns and calls stop. ended is closed if f returns before that.
+func (r *run) background(f func(context.Context) error) (ended <-chan struct{}, stop func() error) {
+	ctx, cancel := context.WithCancel(r.ctx)
+	done := make(chan struct{})
+	var err error
+	go func() {
+		defer close(done)
+		err = f(ctx)
+	}()
+	return done, func() error {
+		cancel()
+		if <-done; errors.Is(err, context.Canceled) {
+			return nil
+		}
+		return err
+	}
+}
+
+// seed overwrites a row. A node behind a mirror can't tell that gap in the revisions from a write that is on its way.
+func seed(r *run) error {
+	routes := r.edge().Tables.Route
+	return errors.Join(errOf(routes.Put(r.ctx, route("seed", "old"))), errOf(routes.Put(r.ctx, route("seed", "web"))))
+}
+
+// start opens a node, reads a row and closes it. It measures Open.
+func (r *run) start(dir string) error {
+	nc := keep(r, "connection", func() *nats.Conn { return r.connect(r.url()) })
+	var db *edgeDB
+	if err := r.measure(edge, func() (err error) {
+		db, err = open(r, nc, dir, lbv1fold.Edge)
+		return err
+	}); err != nil {
+		return err
+	}
+	return errors.Join(serves(r.ctx, db.Tables, "seed", "web"), db.Close())
+}
+
+func firstStart(r *run) error { return r.start(r.t.TempDir()) }
+
+func restart(r *run) error {
+	dir := keep(r, "store", r.t.TempDir)
+	if err := r.once("first start", func() error { return r.start(dir) }); err != nil {
+		return err
+	}
+	return r.start(dir)
+}
+
+var errReload = errors.New("the proxy is not up yet")
+
+// renderAgain has a first reload fail, as when an agent starts before its proxy.
+func renderAgain(r *run) error {
+	db := r.edge()
+	var calls atomic.Int32
+	var loaded atomic.Bool
+	_, stop := r.background(func(ctx context.Context) error {
+		return db.Render(ctx, func(ctx context.Context, tables lbv1fold.EdgeTables) error {
+			if calls.Add(1) == 1 {
+				return errReload
+			}
+			err := serves(ctx, tables, "seed", "web")
+			loaded.Store(err == nil)
+			return err
+		})
+	})
+	return errors.Join(r.await("Render to be called again after a failure", loaded.Load), stop())
+}
+
+func fence(r *run) error {
+	db, old, current := node(r, "writer", ownedv1fold.Control), r.name(), r.name()
+	if _, err := db.Fence(r.ctx, old); err != nil {
+		return err
+	}
+	if err := r.measure(control, func() error { return errOf(db.Fence(r.ctx, current)) }); err != nil {
+		return err
+	}
+	row := &ownedv1.Policy{Id: r.name()}
+	if _, err := db.With(fold.WithFencingToken(old)).Policy.Put(r.ctx, row); !errors.Is(err, fold.ErrFencedOut) {
+		return fmt.Errorf("a write with the old token: got %v, want ErrFencedOut", err)
+	}
+	if _, err := db.With(fold.WithFencingToken(current)).Policy.Put(r.ctx, row); err != nil {
+		return err
+	}
+	return errOf(db.Fence(r.ctx, "")) // or else Lead would wait for a TTL
+}
+
+// ttl is that of terms and sessions. None should end by it.
+const ttl = 10 * time.Minute
+
+// lead measures a leader's Create. An election's requests depend on timers.
+func lead(r *run) error {
+	db := node(r, "leader", ownedv1fold.Control)
+	terms := make(chan *fold.Term, 1)
+	ended, stop := r.background(func(ctx context.Context) error {
+		return db.Lead(ctx, ttl, func(_ context.Context, term *fold.Term) error {
+			terms <- term
+			return nil
+		})
+	})
+	select {
+	case term := <-terms:
+		policies := db.With(term).Policy
+		write := func() error { return errOf(policies.Create(r.ctx, &ownedv1.Policy{Id: r.name()})) }
+		return errors.Join(write(), r.measure(control, write), stop())
+	case <-ended:
+		return stop()
+	}
+}
+
+func elect(r *run) error {
+	db, won := node(r, "candidate", ownedv1fold.Tunnels), make(chan struct{}, 1)
+	ended, stop := r.background(func(ctx context.Context) error {
+		return db.Elect(ctx, "job", ttl, func(context.Context) error {
+			won <- struct{}{}
+			return nil
+		})
+	})
+	select {
+	case <-won:
+	case <-ended:
+	}
+	return stop()
+}
+
+// session measures the Create of an owned row, which must be gone once the session is closed.
+func session(r *run) error {
+	db, row := node(r, "owner", ownedv1fold.Tunnels), &ownedv1.Tunnel{Id: r.name()}
+	var held atomic.Bool
+	s, err := db.StartSession(ttl, func(context.Context, *fold.Session) error {
+		held.Store(true)
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	if err := r.await("the session", held.Load); err != nil {
+		return err
+	}
+	if err := r.measure(tunnels, func() error { return errOf(db.With(s).Tunnel.Create(r.ctx, row)) }); err != nil {
+		return err
+	}
+	if err := s.Close(r.ctx); err != nil {
+		return err
+	}
+	return r.await("the session's row to go", func() bool {
+		has, err := db.Tables.Tunnel.Has(r.ctx, ownedv1fold.TunnelKey{ID: row.Id})
+		return err == nil && !has
+	})
+}
+
+// member returns a node of the fleet. It has one name in all steps, so that the roster has no other.
+func (r *run) member() *edgeDB { return node(r, "member", lbv1fold.Edge, fold.Join("member", nil)) }
+
+// wait runs a command that waits for the fleet.
+func (r *run) wait(args ...string) error {
+	out, err := r.command(args...)
+	if err == nil && !strings.Contains(out, "1 applied") {
+		return fmt.Errorf("the wait has not counted the node:\n%s", out)
+	}
+	return err
+}
+
+func applyAndWait(r *run) error {
+	db, backend := r.member(), r.name()
+	loaded := keep(r, "proxy", func() *atomic.Pointer[lbv1.Route] {
+		var loaded atomic.Pointer[lbv1.Route]
+		first := make(chan struct{}, 1)
+		go db.Render(context.Background(), func(ctx context.Context, tables lbv1fold.EdgeTables) error { // until Close
+			row, _, err := tables.Route.Get(ctx, key("applied"))
+			loaded.Store(row)
+			select {
+			case first <- struct{}{}:
+			default:
+			}
+			return err
+		})
+		testkit.Receive(r.t, "the first call of Render", first)
+		return &loaded
+	})
+	file := filepath.Join(r.t.TempDir(), "routes.yaml")
+	testkit.Must(r.t, os.WriteFile(file, []byte("Route: [{host: applied, backend: "+backend+"}]"), 0o600))
+	if err := r.measure(edge, func() error { return r.wait("apply", "-f", file, "--yes", "--wait") }); err != nil {
+		return err
+	}
+	if got := loaded.Load().GetBackend(); got != backend {
+		return fmt.Errorf("the wait has passed while the proxy has the backend %q, want %q", got, backend)
+	}
+	return nil
+}
+
+// waitForMany measures a wait after writes that overwrite each other.
+func waitForMany(r *run) error {
+	db := r.member()
+	if !r.cutOff {
+		for i := range 12 {
+			if _, err := db.Tables.Route.Put(r.ctx, route(fmt.Sprint("busy", i%4), "web")); err != nil {
+				return err
+			}
+		}
+	}
+	return r.measure(edge, func() error { return r.wait("wait", "--bucket", edge) })
+}
+
+func inEvicting(c *fold.Config) { c.BucketName = evicting }
+
+// evictRow leaves the only copy of a row in the store of a node.
+func evictRow(r *run) error {
+	db, err := open(r, r.connect(r.url()), filepath.Join(r.home, "exporter"), lbv1fold.Edge, inEvicting)
+	if err != nil {
+		return err
+	}
+	r.closers = append(r.closers, db.Close)
+	_, err = db.Tables.Route.Put(r.ctx, route("evicted", "web"))
+	for i := 0; i < 6 && err == nil; i++ {
+		_, err = db.Tables.Route.Put(r.ctx, route(r.name(), strings.Repeat("x", 16<<10)))
+	}
+	return err
+}
+
+// startFromArtifact measures the Open of a new node, once an artifact is there.
+func startFromArtifact(r *run) error {
+	nc := keep(r, "connection", func() *nats.Conn { return r.connect(r.url()) })
+	start := func(dir string) (*edgeDB, error) {
+		return open(r, nc, dir, lbv1fold.Edge, inEvicting, fold.Artifacts())
+	}
+	newNode := func() error {
+		var db *edgeDB
+		if err := r.measure(evicting, func() (err error) {
+			db, err = start(r.t.TempDir())
+			return err
+		}); err != nil {
+			return err
+		}
+		return errors.Join(serves(r.ctx, db.Tables, "evicted", "web"), db.Close())
+	}
+	if err := r.once("export", func() error {
+		exporter, err := start(filepath.Join(r.home, "exporter"))
+		if err != nil {
+			return err
+		}
+		return errors.Join(newNode(), exporter.Close()) // the new node asks for an artifact
+	}); err != nil {
+		return err
+	}
+	return newNode()
+}
+
+func errOf[T any](_ T, err error) error { return err }

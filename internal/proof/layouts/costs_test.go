@@ -32,8 +32,8 @@ const (
 )
 
 // A step runs until it has the recorded cost, up to maxTries times. A timer that fires or a goroutine that is late
-// changes one try, but a change of the code changes them all. A new cost is taken from that many tries too.
-const maxTries = 15
+// changes one try, but a change of the code changes them all. A step without a recorded cost runs firstTries times.
+const maxTries, firstTries = 15, 5
 
 // uncounted matches the requests whose number depends on timers.
 var uncounted = regexp.MustCompile(`\.CONSUMER\.MSG\.NEXT\.|^\$JS\.(ACK|FC)\.|\$KV\.\w+-owners\.`)
@@ -90,6 +90,8 @@ type cell struct{ step, layout string }
 
 // costTable is the content of costsFile. It is safe for concurrent use.
 type costTable struct {
+	writing sync.Mutex
+
 	mu    sync.Mutex
 	cells map[cell]*cost
 }
@@ -118,6 +120,8 @@ func readCosts(t *testing.T) *costTable {
 
 // write gives each step one line for each of its costs.
 func (table *costTable) write(t *testing.T) {
+	table.writing.Lock()
+	defer table.writing.Unlock()
 	var text strings.Builder
 	text.WriteString(costsHead)
 	w := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
@@ -160,7 +164,7 @@ func (table *costTable) set(at cell, c *cost) (had bool) {
 func (table *costTable) check(t *testing.T, at cell, r *run) {
 	want, tries := table.get(at), []measurement{*r.measured}
 	for want == nil || !want.allows(*r.measured) {
-		if len(tries) == maxTries {
+		if len(tries) == maxTries || want == nil && len(tries) == firstTries {
 			got := costOf(tries)
 			table.set(at, &got)
 			if !*update {

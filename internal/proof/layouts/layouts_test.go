@@ -90,13 +90,13 @@ func (l layout) steps() []step {
 func TestLayouts(t *testing.T) {
 	testkit.Long(t)
 	manual, costs := readManual(t), readCosts(t)
-	if *update {
-		t.Cleanup(func() { costs.write(t) })
-	}
 	command := buildCommand(t)
 	for _, l := range layouts {
 		t.Run(l.name, func(t *testing.T) {
 			t.Parallel()
+			if *update {
+				defer costs.write(t)
+			}
 			w := newWorld(t, l, command)
 			todo := slices.DeleteFunc(l.steps(), func(s step) bool { return manual.outcome(l, s) == unsupported })
 			for _, s := range todo {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync/atomic"
 
 	"github.com/typedfold/fold"
 	lbv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/lb/v1"
@@ -119,49 +120,79 @@ func (r *run) oneWins(verb string, f func(db *edgeDB) error) error {
 
 // race has several nodes call each conditional verb on one row. Its cost depends on who wins when.
 func race(r *run) error {
-	routes := r.edge().Tables.Route
-	for range 3 {
-		created, updated, deleted, counter := r.name(), r.name(), r.name(), r.name()
-		toUpdate, err := routes.Put(r.ctx, route(updated, "old"))
-		if err != nil {
-			return err
-		}
-		toDelete, err := routes.Put(r.ctx, route(deleted, "old"))
-		if err != nil {
-			return err
-		}
-		if err := errors.Join(
-			r.oneWins("Create", func(db *edgeDB) error {
-				return errOf(db.Tables.Route.Create(r.ctx, route(created, "new")))
-			}),
-			r.oneWins("Update", func(db *edgeDB) error {
-				return errOf(db.Tables.Route.Update(r.ctx, route(updated, "new"), toUpdate))
-			}),
-			r.oneWins("Delete", func(db *edgeDB) error {
-				return db.Tables.Route.Delete(r.ctx, key(deleted), fold.At(toDelete))
-			}),
-			r.count(counter),
-		); err != nil {
-			return err
-		}
+	routes, created, updated, deleted := r.edge().Tables.Route, r.name(), r.name(), r.name()
+	toUpdate, err := routes.Put(r.ctx, route(updated, "old"))
+	if err != nil {
+		return err
 	}
-	return nil
+	toDelete, err := routes.Put(r.ctx, route(deleted, "old"))
+	if err != nil {
+		return err
+	}
+	return errors.Join(
+		r.oneWins("Create", func(db *edgeDB) error {
+			return errOf(db.Tables.Route.Create(r.ctx, route(created, "new")))
+		}),
+		r.oneWins("Update", func(db *edgeDB) error {
+			return errOf(db.Tables.Route.Update(r.ctx, route(updated, "new"), toUpdate))
+		}),
+		r.oneWins("Delete", func(db *edgeDB) error {
+			return db.Tables.Route.Delete(r.ctx, key(deleted), fold.At(toDelete))
+		}),
+		r.count(r.name()),
+		r.takeTurns(r.name()),
+	)
 }
 
-// count has each contender add a letter to a row. None of them has enough rivals to run out of attempts.
+// repeat has each contender call f several times, and returns how many calls have won. The row then changes again
+// while a loser is still finding out why it was refused.
+func (r *run) repeat(f func(db *edgeDB) error) (wins int, err error) {
+	var won atomic.Int32
+	_, err = r.contend(func(db *edgeDB) error {
+		for range 8 {
+			if err := f(db); err == nil {
+				won.Add(1)
+			} else if wantError(err, fold.ErrConflict) != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	return int(won.Load()), err
+}
+
+// count has each call of Mutate add a letter to a row.
 func (r *run) count(host string) error {
 	add := func(db *edgeDB) error {
 		return errOf(db.Tables.Route.Mutate(r.ctx, key(host), func(row *lbv1.Route, _ bool) (*lbv1.Route, error) {
 			return route(host, row.GetBackend()+"x"), nil
 		}))
 	}
-	if _, err := r.contend(add); err != nil {
+	wins, err := r.repeat(add)
+	if err != nil {
 		return fmt.Errorf("contending calls of Mutate: %w", err)
 	}
 	if err := add(r.edge()); err != nil { // after which this node has the row
 		return err
 	}
-	return serves(r.ctx, r.edge().Tables, host, strings.Repeat("x", contenders+1))
+	return serves(r.ctx, r.edge().Tables, host, strings.Repeat("x", wins+1))
+}
+
+// takeTurns uses a row as a lock, which its holder releases at once.
+func (r *run) takeTurns(host string) error {
+	wins, err := r.repeat(func(db *edgeDB) error {
+		if _, err := db.Tables.Route.Create(r.ctx, route(host, "held")); err != nil {
+			return err
+		}
+		return db.Tables.Route.Delete(r.ctx, key(host))
+	})
+	if err == nil && wins == 0 {
+		err = errors.New("none has won")
+	}
+	if err != nil {
+		return fmt.Errorf("contending calls of Create for a lock: %w", err)
+	}
+	return nil
 }
 
 // batch measures a batch of three rows. Then several nodes delete one of them at its revision, each in a batch.

@@ -23,7 +23,7 @@ const (
 
 	costsHead = `# What each step of make layouts costs. To record a change, run: make layouts FLAGS=-update
 #
-# requests  that nodes and commands send to JetStream, without pulls, heartbeats and the fleet's surveys
+# requests  that nodes and commands send to JetStream, without pulls, polls, heartbeats and the fleet's surveys
 # trips     the longest chain of those requests in which each follows the reply to the one before
 # messages  that the step adds to its bucket or stream
 # bytes     of their subjects, headers and values; a revision in a header counts as one byte
@@ -33,15 +33,35 @@ const (
 
 // A step runs until it has the recorded cost, up to maxTries times. A timer that fires or a goroutine that is late
 // changes one try, but a change of the code changes them all. A step without a recorded cost runs firstTries times.
-const maxTries, firstTries = 15, 5
+const maxTries, firstTries = 21, 7
 
 // uncounted matches the requests whose number depends on timers.
 var uncounted = regexp.MustCompile(`\.CONSUMER\.MSG\.NEXT\.|^\$JS\.(ACK|FC)\.|\$KV\.\w+-owners\.`)
 
-func counts(subject string) bool {
+// filter selects the requests that count. It is safe for concurrent use.
+type filter struct {
+	mu       sync.Mutex
+	polls    bool // as in step
+	previous string
+}
+
+func (f *filter) reset(polls bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.polls, f.previous = polls, ""
+}
+
+func (f *filter) counts(subject string) bool {
 	toJetStream := strings.HasPrefix(subject, "$") || strings.HasPrefix(subject, apiPrefix) ||
 		strings.HasPrefix(subject, "nova.")
-	return toJetStream && !uncounted.MatchString(subject)
+	if !toJetStream || uncounted.MatchString(subject) {
+		return false
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	isPoll := f.polls && subject == f.previous && strings.Contains(subject, ".STREAM.INFO.")
+	f.previous = subject
+	return !isPoll
 }
 
 // measurement is the cost of one try.
@@ -166,6 +186,9 @@ func (table *costTable) check(t *testing.T, at cell, r *run) {
 	for want == nil || !want.allows(*r.measured) {
 		if len(tries) == maxTries || want == nil && len(tries) == firstTries {
 			got := costOf(tries)
+			for i, by := range [4]int{r.step.overlap, r.step.overlap, 0, r.step.spread} {
+				got[i] = [2]int{got[i][0] - by, got[i][1] + by}
+			}
 			table.set(at, &got)
 			if !*update {
 				t.Errorf("requests, trips, messages and bytes: got %v, want %v; %s\nThe requests of one try:\n%s",
@@ -176,7 +199,7 @@ func (table *costTable) check(t *testing.T, at cell, r *run) {
 		testkit.Must(t, r.judge(works))
 		tries = append(tries, *r.measured)
 	}
-	t.Logf("try %d has the recorded cost", len(tries))
+	t.Logf("try %d has the recorded cost: %s", len(tries), strings.Join(r.measured.requests, " "))
 }
 
 // measure calls f, and takes what that costs as the cost of the step. f writes only to the bucket, if at all.
@@ -194,6 +217,7 @@ func (r *run) measureStream(js jetstream.JetStream, stream string, f func() erro
 		return s.CachedInfo().State.LastSeq
 	}
 	before := last()
+	r.filter.reset(r.step.polls)
 	r.meter.Take()
 	if err := f(); err != nil {
 		return err

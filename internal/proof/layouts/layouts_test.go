@@ -13,6 +13,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/internal/testkit"
@@ -123,7 +124,7 @@ func (w *world) check(t *testing.T, s step, want outcome, costs *costTable) {
 	case want == fails || want == waits:
 		bound = shortBound
 	case why != "":
-		bound = 5 * shortBound
+		bound = 25 * time.Second // a write whose deadline is within the max age of 20 s takes another path
 	}
 	r := w.newRun(t, s, bound)
 	defer func() {

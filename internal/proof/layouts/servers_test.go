@@ -42,6 +42,7 @@ type world struct {
 	admin  jetstream.JetStream // at origin
 	relay  *natstest.Relay     // in front of entry
 	meter  *natstest.Meter
+	filter filter
 	serial int
 }
 
@@ -52,7 +53,8 @@ const delay = 8 * time.Millisecond
 // newWorld starts the servers, and creates the buckets.
 func newWorld(t *testing.T, l layout, command string) *world {
 	l.version = cmp.Or(l.version, natstest.Newest)
-	w := &world{layout: l, t: t, command: command, home: t.TempDir(), meter: &natstest.Meter{Counts: counts}}
+	w := &world{layout: l, t: t, command: command, home: t.TempDir()}
+	w.meter = &natstest.Meter{Counts: w.filter.counts}
 	l.start(w)
 	w.admin = w.jetStream(w.origin)
 	addr := strings.TrimPrefix(w.entry.URL(), "nats://")

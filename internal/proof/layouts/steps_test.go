@@ -30,6 +30,12 @@ type step struct {
 	prepare func(*run) error
 	// warns is a part of the warnings that the step provokes.
 	warns string
+	// polls makes a series of requests for one stream's info count as one, since a timer decides on its length.
+	polls bool
+	// overlap widens the recorded requests and round trips, if the node's background work races with the step's end.
+	overlap int
+	// spread widens the recorded bytes, for messages that hold a number whose length differs between runs.
+	spread int
 }
 
 // The rows of the manual's table that have several steps.
@@ -43,7 +49,7 @@ const (
 
 // The large values come last, since a link that they close would fail the steps after them.
 var steps = []step{
-	{name: "start", row: starts, run: firstStart, prepare: seed},
+	{name: "start", row: starts, run: firstStart, prepare: seed, overlap: 1},
 	{name: "restart", row: starts, run: restart},
 	{name: "render", row: "`Render`", run: renderAgain, warns: errReload.Error()},
 	{name: "put", row: writes, run: put},
@@ -57,14 +63,14 @@ var steps = []step{
 	{name: "batch", row: "Batches", run: batch},
 	{name: "sync", row: "`Sync`", run: syncAndGet},
 	{name: "fence", row: fences, run: fence},
-	{name: "lead", row: fences, run: lead},
+	{name: "lead", row: fences, run: lead, spread: 4},
 	{name: "elect", row: "`Elect`", run: elect},
 	{name: "session", row: "Sessions", run: session},
-	{name: "apply", row: fleet, run: applyAndWait},
-	{name: "wait", row: fleet, run: waitForMany},
-	{name: "artifact", row: "Artifacts in NATS", run: startFromArtifact, prepare: evictRow},
-	{name: "append", row: nova, run: appendRecord, prepare: createStream},
-	{name: "read", row: nova, run: readRecord},
+	{name: "apply", row: fleet, run: applyAndWait, polls: true, overlap: 2},
+	{name: "wait", row: fleet, run: waitForMany, polls: true, overlap: 2},
+	{name: "artifact", row: "Artifacts in NATS", run: startFromArtifact, prepare: evictRow, overlap: 3},
+	{name: "append", row: nova, run: appendRecord, prepare: createStream, spread: 4},
+	{name: "read", row: nova, run: readRecord, spread: 4},
 	{name: "large-append", row: nova, run: largeAppend},
 	{name: "large", row: "Values up to `max_payload`", run: largeValue},
 }

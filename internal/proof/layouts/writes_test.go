@@ -88,7 +88,7 @@ func decline(r *run) error {
 	})
 }
 
-const contenders = 3
+const contenders = 6
 
 // contend calls f on several nodes at once, and returns how many have won. The others must get a conflict.
 func (r *run) contend(f func(db *edgeDB) error) (winners int, err error) {
@@ -149,7 +149,7 @@ func race(r *run) error {
 func (r *run) repeat(f func(db *edgeDB) error) (wins int, err error) {
 	var won atomic.Int32
 	_, err = r.contend(func(db *edgeDB) error {
-		for range 8 {
+		for range 4 {
 			if err := f(db); err == nil {
 				won.Add(1)
 			} else if wantError(err, fold.ErrConflict) != nil {

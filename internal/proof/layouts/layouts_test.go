@@ -140,7 +140,7 @@ func (w *world) check(t *testing.T, s step, want outcome, costs *costTable) {
 	switch {
 	case why != "":
 		costs.set(at, nil)
-		t.Skipf("known failure: %s; this time: %v", why, err)
+		t.Logf("known failure: %s; this time: %v", why, err)
 	case err != nil:
 		t.Fatal(err)
 	case r.measured == nil || want != works:

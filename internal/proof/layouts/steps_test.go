@@ -24,7 +24,7 @@ import (
 type step struct {
 	name string
 	row  string // in the manual's table
-	// run returns the first error of the product. It may call measure once, and must then be repeatable at the same cost.
+	// run returns the first error of the product. If it calls measure, it must be repeatable at the same cost.
 	run func(*run) error
 	// prepare, if not nil, runs before all steps, while the layout is still whole.
 	prepare func(*run) error
@@ -111,7 +111,8 @@ func (r *run) background(f func(context.Context) error) (ended <-chan struct{}, 
 	}()
 	return done, func() error {
 		cancel()
-		if <-done; errors.Is(err, context.Canceled) {
+		<-done
+		if errors.Is(err, context.Canceled) {
 			return nil
 		}
 		return err

@@ -97,7 +97,8 @@ func (s *scanner) scan(p []byte) {
 			continue
 		}
 		part, rest, complete := bytes.Cut(p, []byte("\n"))
-		if s.line, p = append(s.line, part...), rest; !complete {
+		s.line, p = append(s.line, part...), rest
+		if !complete {
 			return
 		}
 		fields := strings.Fields(string(s.line))

@@ -28,10 +28,8 @@ func ExportFor(subject string) string {
 		service, to = m[2]+">", m[0]+">"
 	} else if m := prefixedAPI.FindStringSubmatch(subject); m == nil {
 		return ""
-	} else if m[2] == "INFO" {
-		service, to = apiPrefix+m[2], m[0]
-	} else {
-		service, to = apiPrefix+m[2]+">", m[0]+">"
+	} else if service, to = apiPrefix+m[2], m[0]; m[2] != "INFO" {
+		service, to = service+">", to+">"
 	}
 	return fmt.Sprintf("if the bucket is in another account, that must export the service %q, "+
 		"and this one must import it as %q", service, to)

@@ -80,6 +80,10 @@ func (b *Bucket) writeBatch(ctx context.Context, batch kv.Batch) (kv.Version, er
 
 // batchWrite is the state of a batch across attempts.
 type batchWrite struct {
+	b *Bucket
+	// lookup bounds the reads that find out what was stored.
+	lookup context.Context
+
 	name  string
 	batch kv.Batch
 	// expect is the revision that each operation's key must have, or expectAny.
@@ -113,8 +117,12 @@ func (s *batchWrite) lead() int {
 // have the key of the last one. So it checks a condition against another row, and its replicas accept a write under the old
 // fence record while they store a new one.
 func (s *batchWrite) failsOn2120(replicas int) bool {
-	conditional := slices.ContainsFunc(s.expect, func(revision uint64) bool { return revision != expectAny })
-	return conditional && s.lead()+len(s.batch.Ops) > 1 || s.fences && replicas > 1
+	return (s.isConditional() && s.lead()+len(s.batch.Ops) > 1) || (s.fences && replicas > 1)
+}
+
+// isConditional reports whether an operation expects a revision of its key.
+func (s *batchWrite) isConditional() bool {
+	return slices.ContainsFunc(s.expect, func(revision uint64) bool { return revision != expectAny })
 }
 
 func (b *Bucket) refusedBy2120(op string) error {
@@ -130,22 +138,39 @@ func (b *Bucket) send(ctx, lookup context.Context, s *batchWrite) (kv.Version, e
 		op := &s.batch.Ops[0]
 		size = messageSize(b.opHeader(op), op.Value)
 	}
-	c := b.newCall(ctx, s.name, "", size)
-	c.match, c.rest, s.call = s.batch.Match, uint64(s.lead()+len(s.batch.Ops)-1), c
-	v, err := b.complete(ctx, c, func() (last uint64, again bool, err error) {
-		s.check = b.checkOf(s.batch.Fence)
-		if last, err = b.publishBatch(ctx, lookup, s); err == nil {
-			return last, false, nil
-		}
-		refused := slices.Clone(s.expect)
-		again, err = b.batchRefused(ctx, s, err)
-		c.corrected = !slices.Equal(s.expect, refused)
-		return 0, again, err
-	})
+	c := b.newCall(s.name, "", size, true)
+	c.rest = uint64(s.lead() + len(s.batch.Ops) - 1)
+	if match := s.batch.Match; match != nil {
+		c.write.Begins = *match + 1
+	}
+	s.b, s.lookup, s.call = b, lookup, c
+	v, err := b.complete(ctx, c, s, c.step(nil))
 	if err == nil && !s.fences {
 		b.tail.stored(s.batch.Fence, v.Seq())
 	}
 	return v, err
+}
+
+func (s *batchWrite) attempt(ctx context.Context, _ *call) (last uint64, r bucket.Refused, err error) {
+	s.check = s.b.checkOf(s.batch.Fence)
+	if last, err = s.b.publishBatch(ctx, s.lookup, s); err == nil {
+		return last, r, nil
+	}
+	if refused, ok := errors.AsType[*refusedBatch](err); ok && refused.committed {
+		r = refusalOf(err, s.check, s.expect...)
+	}
+	if s.batch.Match != nil { // the stream's last revision counts a leader's proposals, which may never be committed
+		r.Named = 0
+	}
+	r.Cause, err = s.b.batchRefused(ctx, s, err)
+	return 0, r, err
+}
+
+func (s *batchWrite) recheck(ctx context.Context, c *call, _ bool) (bucket.KeyRead, error) {
+	refused := slices.Clone(s.expect)
+	err := s.b.recheckBatch(ctx, s)
+	c.corrected = !slices.Equal(s.expect, refused)
+	return bucket.KeyRead{}, err
 }
 
 // preconditionOf returns the precondition of a batch operation.
@@ -192,52 +217,58 @@ func (b *Bucket) noBatches(op string, cause error) error {
 type refusedBatch struct {
 	index int  // of the message's operation, or -1 for the leading fence check
 	begun bool // the server had accepted the first message
-	err   error
+	// committed is true if the last message was sent, so that another leader may store the batch.
+	committed bool
+	err       error
 }
 
 func (e *refusedBatch) Error() string { return e.err.Error() }
 
 func (e *refusedBatch) Unwrap() error { return e.err }
 
-// batchRefused classifies a failed attempt and reports whether to retry, in which case it may update s.expect. A
-// wrong-sequence error is verified by a read; see Bucket.write.
-func (b *Bucket) batchRefused(ctx context.Context, s *batchWrite, err error) (again bool, _ error) {
+// batchRefused classifies a failed attempt, and returns the error for the caller.
+func (b *Bucket) batchRefused(ctx context.Context, s *batchWrite, err error) (bucket.Cause, error) {
 	batch := s.batch
 	var refused *refusedBatch
 	if !errors.As(err, &refused) {
-		return errors.Is(err, errLeaderChanged) && !errors.Is(err, kv.ErrOutcomeUnknown), err
+		if errors.Is(err, errLeaderChanged) {
+			return bucket.Passing, err
+		}
+		return bucket.Lasting, err
 	}
 	switch apiCode(err) {
 	case codeWrongLastSeq:
-		if now := b.recheckBatch(ctx, s); now != nil {
-			return false, now
+		return bucket.Mismatch, err
+	case codeWrongLastSeqConstant, codeLastSeqNotReady:
+		if s.isConditional() {
+			return bucket.Busy, err
 		}
-		return true, err
-	case codeWrongLastSeqConstant, codeLastSeqNotReady, codeTooManyBatches, codeDuplicateInFlight:
-		return true, err
+		return bucket.Passing, err
+	case codeTooManyBatches, codeDuplicateInFlight:
+		return bucket.Passing, err
 	case codeDuplicateInBatch: // an earlier attempt is stored, and Bucket.complete finds its revision
-		return false, err
+		return bucket.Lasting, err
 	case codeBatchIncomplete:
 		if !refused.begun { // 2.12 returns this code when too many batches are in flight
-			return true, err
+			return bucket.Passing, err
 		}
-		return false, fmt.Errorf("%w: %w", kv.ErrBatchAbandoned, err)
+		return bucket.Lasting, fmt.Errorf("%w: %w", kv.ErrBatchAbandoned, err)
 	case codeBatchesOff:
-		return false, b.noBatches(s.name, err)
+		return bucket.Lasting, b.noBatches(s.name, err)
 	case codeBatchTooLarge:
-		return false, &kv.BatchSizeError{Ops: len(batch.Ops), Limit: int(statedNumber(err))}
+		return bucket.Lasting, &kv.BatchSizeError{Ops: len(batch.Ops), Limit: int(statedNumber(err))}
 	case codeTTLDisabled, codeTTLInvalid:
-		return false, b.blame(batch, err, func(op *kv.BatchOp) bool { return op.Put.TTL != 0 })
+		return bucket.Lasting, b.blame(batch, err, func(op *kv.BatchOp) bool { return op.Put.TTL != 0 })
 	case codeBatchHeaderRefused:
-		return false, b.refusedBy2120(s.name)
+		return bucket.Lasting, b.refusedBy2120(s.name)
 	case codeRollupRefused:
 		if strings.Contains(err.Error(), "batch rollup sub invalid") { // it takes the key to be written twice, which Validate excludes
-			return false, b.refusedBy2120(s.name)
+			return bucket.Lasting, b.refusedBy2120(s.name)
 		}
-		return false, b.blame(batch, err, func(op *kv.BatchOp) bool { return op.Purge })
+		return bucket.Lasting, b.blame(batch, err, func(op *kv.BatchOp) bool { return op.Purge })
 	}
 	if leaderless(err) {
-		return true, err
+		return bucket.Passing, err
 	}
 	var size int64
 	if refused.index >= 0 && refused.index < len(batch.Ops) {
@@ -245,17 +276,17 @@ func (b *Bucket) batchRefused(ctx context.Context, s *batchWrite, err error) (ag
 	}
 	err = fmt.Errorf("nothing stored: %w", asBucketError(b.name, b.withLimit(refused.err, size)))
 	if refused.index >= 0 && refused.index < len(batch.Ops)-1 {
-		return false, &kv.BatchError{Index: refused.index, Key: batch.Ops[refused.index].Key, Err: err}
+		return bucket.Lasting, &kv.BatchError{Index: refused.index, Key: batch.Ops[refused.index].Key, Err: err}
 	}
 	// The reply to the last message applies to the whole batch.
 	switch {
 	case refused.index < 0 || !refused.begun:
 	case isOutOfStorage(refused.err) && b.mayHaveSplit(ctx, s, refused.err):
-		return false, outcomeUnknown(batch.Ops, fmt.Errorf("%w: %w", bucket.ErrPartOfBatch, asBucketError(b.name, refused.err)))
+		return bucket.Lasting, outcomeUnknown(batch.Ops, fmt.Errorf("%w: %w", bucket.ErrPartOfBatch, asBucketError(b.name, refused.err)))
 	case apiCode(refused.err) == codeInsufficient || isStoreFailure(refused.err): // the server can complete the batch after a restart
-		return false, outcomeUnknown(batch.Ops, asBucketError(b.name, refused.err))
+		return bucket.Lasting, outcomeUnknown(batch.Ops, asBucketError(b.name, refused.err))
 	}
-	return false, err
+	return bucket.Lasting, err
 }
 
 func outcomeUnknown(ops []kv.BatchOp, err error) error {

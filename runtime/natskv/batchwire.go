@@ -89,8 +89,8 @@ func (b *Bucket) publishBatch(ctx, lookup context.Context, s *batchWrite) (last 
 		return 0, fmt.Errorf("nothing stored: %w", err)
 	}
 	last, err = o.commit(ctx)
-	if errors.As(err, new(*refusedBatch)) {
-		s.call.refused(err, conditionsOf(s.check, s.expect...))
+	if refused, ok := errors.AsType[*refusedBatch](err); ok {
+		refused.committed = true
 	}
 	if apiCode(err) == codeBatchIncomplete && errors.Is(b.api.nc.LastError(), nats.ErrPermissionViolation) {
 		_ = backoff.Sleep(ctx, resendEvery) // a denied message leaves a gap, and that refusal can overtake the denial

@@ -46,7 +46,7 @@ func (l bulkLog) Pipeline(ctx context.Context, ops []kv.BatchOp) ([]bulk.Answer,
 	}
 	caller := ctx
 	p := pipeline{b: b, ops: ops, inbox: b.api.nc.NewInbox() + ".", answers: make([]bulk.Answer, len(ops))}
-	p.calls = make([]*call, len(ops))
+	p.calls, p.next = make([]*call, len(ops)), make([]bucket.Action, len(ops))
 	subjects := make([]string, len(ops), len(ops)+1)
 	for i := range ops {
 		subjects[i] = b.putPrefix + ops[i].Key
@@ -85,32 +85,25 @@ func (l bulkLog) Pipeline(ctx context.Context, ops []kv.BatchOp) ([]bulk.Answer,
 	return p.answers, nil
 }
 
-// checkRefusals corrects the answers that a deposed leader may have given.
+// checkRefusals corrects the answers that a deposed leader may have given. The plan reads the keys again, and reports
+// the conflicts.
 func (p *pipeline) checkRefusals(ctx context.Context) {
+	var unchecked error // why the stream's leader can't be asked, which spares the remaining refusals that wait
 	for i, c := range p.calls {
-		if c == nil || !c.attempts.Open {
+		next, op := p.next[i], &p.ops[i]
+		if next.Verb == 0 {
 			continue
 		}
-		switch fate, why := p.learnFate(ctx, c, &p.ops[i]); fate {
-		case bucket.FateStored:
-			p.answers[i] = bulk.Answer{Revision: c.stored}
-		case bucket.FateUnknown:
-			p.answers[i].Err = c.unknown(why)
+		c.unchecked = unchecked
+		if unchecked != nil && next.Verb != bucket.Done {
+			next = c.step(bucket.Unanswered{})
 		}
+		bounded, cancel := p.b.deadline(ctx)
+		single := &singleWrite{b: p.b, decide: expectAt(op.Key, op.At), expect: op.At.Seq()}
+		v, err := p.b.complete(bounded, c, single, next)
+		cancel()
+		p.answers[i], unchecked = bulk.Answer{Revision: v.Seq(), Err: err}, c.unchecked
 	}
-}
-
-func (p *pipeline) learnFate(ctx context.Context, c *call, op *kv.BatchOp) (bucket.Fate, error) {
-	if p.unchecked != nil {
-		return bucket.FateUnknown, p.unchecked
-	}
-	ctx, cancel := p.b.deadline(ctx)
-	defer cancel()
-	if p.unchecked = p.b.checkSoleLeader(ctx, c); p.unchecked != nil || c.evidence.SoleLeader {
-		return c.attempts.Fate(c.evidence), p.unchecked
-	}
-	_ = p.b.recheckOwnKey(ctx, c, expectAt(op.Key, op.At)) // the plan reads the key again, and reports a conflict
-	return p.b.learnFate(ctx, c)
 }
 
 // admit checks the operations before anything is sent, and returns the bucket to send them to.
@@ -139,9 +132,9 @@ type pipeline struct {
 	inbox   string
 	answers []bulk.Answer
 	calls   []*call // of the operations that were sent
-	// unchecked is why the stream's leader can't be asked, which spares the remaining refusals that wait.
-	unchecked error
-	waiting   int // messages that were sent and have no answer
+	// next has the next action of each operation that was refused.
+	next    []bucket.Action
+	waiting int // messages that were sent and have no answer
 }
 
 // send publishes the operations up to the first that can't be sent. The rest get its error.
@@ -164,9 +157,10 @@ func (p *pipeline) publish(ctx context.Context, i int, subject string) error {
 	}
 	h := p.b.opHeader(op)
 	fenceCheck{}.set(p.b, h, op.At.Seq())
-	// Without a deadline, the call is not deduplicated.
-	c := p.b.newCall(context.Background(), "write", op.Key, messageSize(h, op.Value))
-	c.onOwnKey, c.expect, p.calls[i] = true, op.At.Seq(), c
+	// A large import would fill the servers' memory with IDs, so they keep them only while a refusal needs one.
+	c := p.b.newCall("write", op.Key, messageSize(h, op.Value), bulkLog{p.b}.MayHaveTwoLeaders())
+	c.write.OwnKey, p.calls[i] = true, c
+	c.step(nil)
 	h = c.identify(h)
 	switch err := p.b.api.nc.PublishMsg(&nats.Msg{Subject: subject, Reply: p.inbox + strconv.Itoa(i), Header: h, Data: op.Value}); {
 	case err == nil:
@@ -216,7 +210,8 @@ func (p *pipeline) record(msg *nats.Msg) {
 		a.Err = p.refused(op, natsperm.NoResponders(p.b.putPrefix+op.Key))
 	case err == nil && ack.Error != nil:
 		a.Err = p.refused(op, ack.Error)
-		p.calls[i].refused(p.b.withLimit(ack.Error, 0), conditionsOf(fenceCheck{}, op.At.Seq()))
+		p.calls[i].failure, p.calls[i].refusal = a.Err, ack.Error
+		p.next[i] = p.calls[i].step(refusalOf(ack.Error, fenceCheck{}, op.At.Seq()))
 	case err != nil || ack.Seq == 0:
 		a.Err = &OutcomeUnknownError{Op: "write", Key: op.Key, Err: errUnparsable}
 	default:

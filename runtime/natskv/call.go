@@ -1,6 +1,7 @@
 package natskv
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 	"github.com/nats-io/nuid"
 
 	"github.com/typedfold/fold/internal/bucket"
@@ -16,16 +18,7 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// This file has the retry loop of every write, and finds out whether a refused message is stored. As a partition heals,
-// two servers can lead the stream for a moment:
-//
-//	revision 7        a = 1    the last write that server A has; A is then cut off, and B is elected
-//	revision 8        a = 2    stored by B
-//	Update(a, at 8)            reaches both: A refuses it at once, and B stores it at revision 9
-//
-// The client takes the first reply. So all attempts of a call carry one ID, by which the leader drops duplicates. And
-// before a call fails, it needs one of the proofs that bucket.Evidence lists. The last resort is a marker with the same
-// ID: either the leader names the revision of the original, or it stores the marker, and then no attempt can follow.
+// This file has the loop of every write. bucket.Write decides each step, and explains why a refusal needs a proof.
 
 // headerCallID is ours. It replaces headerMsgID where the server can't deduplicate, so that a read finds the ID.
 const headerCallID = "Fold-Write"
@@ -33,51 +26,47 @@ const headerCallID = "Fold-Write"
 // idRoom is enough for an ID and the headers of a message's conditions, apart from the bucket's name in one of them.
 const idRoom = 384
 
-// lateCheck bounds the check of a refusal after the caller's context has ended.
-const lateCheck = 100 * time.Millisecond
+// The check of a refusal goes on after the caller's context has ended, since contending callers often reach their
+// deadlines between two attempts. It gets leastLate, and lateTrips times as long as the refusal took, up to mostLate.
+const leastLate, lateTrips, mostLate = 100 * time.Millisecond, 8, time.Second
 
 var errMaybeDeposed = errors.New("the stream leader that refused it may be deposed")
 
-// call is the state of one write across its attempts.
+// attempter is a single write or a batch.
+type attempter interface {
+	// attempt sends the messages once, and returns the revision of the last. r describes its error.
+	attempt(ctx context.Context, c *call) (last uint64, r bucket.Refused, err error)
+	// recheck reads the keys of the conditions. Its error is why the write fails. Unless forProof is set, it may change
+	// the revisions that the next attempt expects.
+	recheck(ctx context.Context, c *call, forProof bool) (bucket.KeyRead, error)
+}
+
+// call is a write with its ID and its errors.
 type call struct {
 	retries
+	write bucket.Write
 	began time.Time
 	// idHeader is the header that carries id, or "" if the messages have none.
 	idHeader, id string
-	// deduplicates is true if the leader recognizes id until the call's deadline.
-	deduplicates bool
-	// repeatable is true for a marker, which may be stored any number of times.
-	repeatable bool
-	// onOwnKey is true if the call is one message that expects its own key to be at revision expect.
-	onOwnKey bool
-	expect   uint64
-	// match is the stream's last revision that a batch expects, and rest the number of its messages after the first.
-	match *uint64
-	rest  uint64
-
-	attempts  bucket.Attempts
-	refusal   error // the last one
-	refusedAt time.Time
-	duplicate bool // a leader has recognized id
-	evidence  bucket.Evidence
-	read      keyRead // of its own key, since the last refusal
-	follows   bool    // the message of read had the same condition
-	stored    uint64  // the revision of the call's first message, once evidence.Own is set
+	// rest is the number of messages after the first.
+	rest uint64
+	// failure is the error of a write that is not stored. refusal is the server's last one that needs a proof, and
+	// unchecked is why a request for that has failed.
+	failure, refusal, unchecked error
 }
 
-// newCall begins a write that ends at the deadline of ctx. size is that of its first message, which gets no ID if that
-// could make it too large.
-func (b *Bucket) newCall(ctx context.Context, op, key string, size int64) *call {
+// newCall begins a write. size is that of its first message, which gets no ID if that could make it too large. If
+// deduplicate is false, the server does not keep the ID.
+func (b *Bucket) newCall(op, key string, size int64, deduplicate bool) *call {
 	c := &call{retries: retries{op: op, key: key}, began: time.Now()}
 	config := &b.settings.Load().Config
-	deadline, bounded := ctx.Deadline()
 	size += idRoom + int64(len(b.prefix))
 	switch {
 	case config.Replicas <= 1 || config.Mirror != nil:
 	case config.MaxMsgSize > 0 && size > int64(config.MaxMsgSize):
 	case !b.api.heartbeats && size > b.api.nc.MaxPayload():
-	case b.serverDeduplicates() && bounded && deadline.Sub(c.began) <= config.Duplicates:
-		c.idHeader, c.id, c.deduplicates = headerMsgID, nuid.Next(), true
+	case deduplicate && serverDeduplicates(config) && config.Duplicates > 0:
+		c.idHeader, c.id, c.write.Window = headerMsgID, nuid.Next(), config.Duplicates
 	default:
 		c.idHeader, c.id = headerCallID, nuid.Next()
 	}
@@ -86,13 +75,14 @@ func (b *Bucket) newCall(ctx context.Context, op, key string, size int64) *call 
 
 // serverDeduplicates reports whether retries may share a headerMsgID. Before 2.12.1, nats-server keeps the ID of a
 // message that it refuses, or rejects an ID in a batch.
-func (b *Bucket) serverDeduplicates() bool {
-	return versionAtLeast(b.settings.Load().Config.Metadata[metaVersion], 2, 12, 1)
+func serverDeduplicates(c *jetstream.StreamConfig) bool {
+	return versionAtLeast(c.Metadata[metaVersion], 2, 12, 1)
 }
 
 // identify returns h with the call's ID. It modifies h unless that is nil.
 func (c *call) identify(h nats.Header) nats.Header {
-	if c.idHeader == "" || c.idHeader == headerCallID && !c.onOwnKey {
+	isUseless := c.idHeader == headerCallID && !c.write.OwnKey // no read would look for it
+	if c.idHeader == "" || isUseless {
 		return h
 	}
 	if h == nil {
@@ -102,18 +92,192 @@ func (c *call) identify(h nats.Header) nats.Header {
 	return h
 }
 
-// refused records the error of an attempt that was sent. r describes the attempt's conditions.
-func (c *call) refused(err error, r bucket.Refused) {
-	if c.repeatable || !dependsOnLeader(err) {
-		return
+// owns reports whether a message with these headers is an attempt of the call.
+func (c *call) owns(h nats.Header) bool {
+	return c.id != "" && first(h, c.idHeader) == c.id && first(h, headerCancels) == ""
+}
+
+func (c *call) step(last bucket.Result) bucket.Action { return c.write.Step(last, time.Since(c.began)) }
+
+// complete takes the steps of a write from next on, and returns the revision of its last message.
+func (b *Bucket) complete(ctx context.Context, c *call, w attempter, next bucket.Action) (kv.Version, error) {
+	checks, mayBeLate, markers := ctx, b.checksMayBeLate(), 0
+	for {
+		var result bucket.Result
+		if wasRefused := next.Verb != bucket.Send && next.Verb != bucket.Done; wasRefused && mayBeLate {
+			mayBeLate = false // once
+			var cancel context.CancelFunc
+			checks, cancel = outlast(ctx, min(leastLate+lateTrips*time.Since(c.began), mostLate))
+			defer cancel()
+		}
+		switch next.Verb {
+		case bucket.Send:
+			result = c.send(ctx, w, next.NewID)
+		case bucket.Wait:
+			giveUp := c.next(ctx, b, c.failure)
+			result, c.failure = bucket.Waited{GivesUp: giveUp != nil}, cmp.Or(giveUp, c.failure)
+		case bucket.ReadKey:
+			result = c.recheck(checks, w, next.ForProof)
+		case bucket.ReadRevision:
+			result, c.unchecked = b.readRevision(checks, c, next.Revision)
+		case bucket.ReadInfo:
+			during := bucket.Span{Began: c.began.Add(next.From), Ended: c.began.Add(next.To)}
+			result, c.unchecked = b.readLeader(checks, during, next.Revision)
+		case bucket.StoreMarker:
+			result, c.unchecked = b.cancel(checks, c, markers, next.WithID)
+			markers++
+		default:
+			return c.outcome(next)
+		}
+		next = c.step(result)
 	}
-	if c.match == nil { // the stream's last revision counts a leader's proposals, which may never be committed
-		r.Named = namedRevision(err)
+}
+
+// checksMayBeLate reports whether the checks of a refusal may outlast the caller's context. One replica needs none, and the
+// deadline of a heartbeat is part of a guarantee.
+func (b *Bucket) checksMayBeLate() bool {
+	return b.settings.Load().Config.Replicas > 1 && !b.api.heartbeats
+}
+
+// outlast returns a context that ends some time after ctx, for the same reason.
+func outlast(ctx context.Context, by time.Duration) (context.Context, context.CancelFunc) {
+	var later context.Context
+	var cancel context.CancelFunc
+	if deadline, ok := ctx.Deadline(); ok {
+		later, cancel = context.WithDeadline(context.WithoutCancel(ctx), deadline.Add(by))
+	} else {
+		later, cancel = context.WithCancel(context.WithoutCancel(ctx))
 	}
-	r.Deduplicates = c.deduplicates
-	c.attempts, c.refusal, c.refusedAt = c.attempts.After(r), err, time.Now()
-	c.duplicate = c.attempts.Open && (c.duplicate || isDuplicate(err))
-	c.evidence, c.read = bucket.Evidence{}, keyRead{}
+	stop := context.AfterFunc(ctx, func() {
+		if ctx.Err() == context.Canceled {
+			_ = backoff.Sleep(later, by)
+			cancel()
+		}
+	})
+	return later, func() {
+		stop()
+		cancel()
+	}
+}
+
+func (c *call) send(ctx context.Context, w attempter, newID bool) bucket.Result {
+	if newID && c.id != "" {
+		c.id = nuid.Next()
+	}
+	last, refused, err := w.attempt(ctx, c)
+	c.failure = err
+	switch {
+	case err == nil:
+		return bucket.Stored{Revision: last - c.rest}
+	case errors.Is(err, kv.ErrOutcomeUnknown):
+		return bucket.Unanswered{}
+	}
+	if api, ok := errors.AsType[*APIError](err); ok && refused.Open {
+		c.refusal = api
+	}
+	return refused
+}
+
+func (c *call) recheck(ctx context.Context, w attempter, forProof bool) bucket.Result {
+	read, err := w.recheck(ctx, c, forProof)
+	read.Holds = err == nil
+	if err != nil && !forProof {
+		c.failure = err
+	}
+	return read
+}
+
+// readRevision finds out whose message is at a revision.
+func (b *Bucket) readRevision(ctx context.Context, c *call, revision uint64) (bucket.Result, error) {
+	msg, found, err := b.readMessage(ctx, msgGetRequest{Seq: revision})
+	if err != nil {
+		return bucket.Unanswered{}, err
+	}
+	own := c.owns(msg.header())
+	return bucket.RevisionRead{Own: own, Other: found && !own}, nil
+}
+
+// readLeader finds out whether the stream had one leader during a span. marker was stored after the span, or is 0.
+func (b *Bucket) readLeader(ctx context.Context, during bucket.Span, marker uint64) (bucket.Result, error) {
+	if marker != 0 {
+		if err := b.extendTenure(ctx, marker, during.Ended); err != nil {
+			return bucket.Unanswered{}, err
+		}
+	}
+	sole, err := b.hadSoleLeader(ctx, during)
+	if err != nil {
+		return bucket.Unanswered{}, err
+	}
+	return bucket.InfoRead{SoleLeader: sole, HasTenure: b.api.reach.tenure().MayCover(during)}, nil
+}
+
+// cancel sends a marker, which may have the call's ID. earlier is the number of those that the call has sent.
+func (b *Bucket) cancel(ctx context.Context, c *call, earlier int, withID bool) (bucket.Result, error) {
+	if !b.takesMarkers() {
+		return bucket.Marked{}, nil
+	}
+	var h nats.Header
+	if withID {
+		h = nats.Header{headerMsgID: {c.id}, headerCancels: {"1"}}
+	}
+	ack, err := b.mark(ctx, earlier, h)
+	switch {
+	case err == nil:
+		return bucket.Marked{Revision: ack.Seq, Duplicate: ack.Duplicate}, nil
+	case !b.takesMarkers():
+		return bucket.Marked{}, nil
+	case errors.Is(err, nats.ErrConnectionClosed):
+		return bucket.Unanswered{}, err
+	case isDuplicate(err): // that would last if an older server leads by now
+		info, err := b.readSettings(ctx)
+		if err != nil {
+			return bucket.Unanswered{}, err
+		}
+		if !serverDeduplicates(&info.Config) {
+			return bucket.Marked{}, nil
+		}
+	}
+	if backoff.Sleep(ctx, backoff.Double(writeWaitFirst, earlier, writeWaitMost)) != nil {
+		return bucket.Unanswered{}, fmt.Errorf("%w: %w", ctx.Err(), err)
+	}
+	return bucket.Marked{Again: true}, nil
+}
+
+// outcome returns the result of a write that is done.
+func (c *call) outcome(done bucket.Action) (kv.Version, error) {
+	switch {
+	case done.Outcome == bucket.OutcomeStored:
+		return kv.Revision(done.Revision + c.rest), nil
+	case done.Outcome == bucket.OutcomeAbsent, errors.Is(c.failure, kv.ErrOutcomeUnknown):
+		return kv.Version{}, c.failure
+	}
+	err := errMaybeDeposed
+	if c.refusal != nil {
+		err = fmt.Errorf("%w: %w", err, c.refusal)
+	}
+	why := c.unchecked
+	if lost, ok := errors.AsType[*OutcomeUnknownError](why); ok { // of a marker
+		why = lost.Err
+	}
+	if why != nil {
+		err = fmt.Errorf("%w; check the refusal: %w", err, bucket.Unclassified(why))
+	}
+	return kv.Version{}, &OutcomeUnknownError{Op: c.op, Key: c.key, Err: err}
+}
+
+// refusalOf describes the error of an attempt that was sent. The attempt checked the fence, and expected revisions of
+// keys.
+func refusalOf(err error, check fenceCheck, expect ...uint64) bucket.Refused {
+	r := bucket.Refused{
+		Open: dependsOnLeader(err), Named: namedRevision(err), Duplicate: isDuplicate(err),
+		Expected: check.expect, Creates: check.absent,
+	}
+	for _, revision := range expect {
+		if revision != expectAny {
+			r.Expected, r.Creates = max(r.Expected, revision), r.Creates || revision == 0
+		}
+	}
+	return r
 }
 
 // dependsOnLeader reports whether err is a refusal that another leader with the same settings may not give.
@@ -149,143 +313,4 @@ func statedNumber(err error) uint64 {
 		return 0
 	}
 	return n
-}
-
-// examine records whose message was read, and returns its headers.
-func (c *call) examine(msg storedMsg) nats.Header {
-	h := msg.header()
-	if c.id != "" && first(h, c.idHeader) == c.id && first(h, headerCancels) == "" {
-		c.evidence.Own, c.stored = true, msg.Seq
-	}
-	return h
-}
-
-// examineKey records a read of the key of a call that is onOwnKey.
-func (c *call) examineKey(read keyRead) {
-	h := c.examine(read.msg)
-	c.read = read
-	c.follows = c.id != "" && first(h, headerExpectedOf) == "" && // without an ID, a rival's looks like its own
-		first(h, headerExpectedSeq) == strconv.FormatUint(c.expect, 10)
-	c.evidence.Rival = c.follows && c.expect != 0
-}
-
-// complete makes attempts until one is stored or the call fails. attempt sends the call's messages once, and returns
-// the revision of the last. With an error, it reports whether another attempt may succeed.
-func (b *Bucket) complete(
-	ctx context.Context, c *call, attempt func() (seq uint64, again bool, err error),
-) (kv.Version, error) {
-	for {
-		seq, again, failure := attempt()
-		if failure == nil {
-			return kv.Revision(seq), nil
-		}
-		if errors.Is(failure, kv.ErrOutcomeUnknown) {
-			return kv.Version{}, failure
-		}
-		if again && !c.evidence.Own {
-			if giveUp := c.next(ctx, b, failure); giveUp != nil {
-				again, failure = false, giveUp
-			}
-		}
-		resend := bucket.Resend{Deduplicates: c.deduplicates, OnOwnKey: c.onOwnKey, Expected: c.expect}
-		if again && !c.evidence.Own && c.attempts.MayResend(resend) {
-			continue
-		}
-		switch fate, why := b.learnFate(ctx, c); {
-		case fate == bucket.FateStored:
-			return kv.Revision(c.stored + c.rest), nil
-		case fate == bucket.FateUnknown:
-			return kv.Version{}, c.unknown(why)
-		case !again:
-			return kv.Version{}, failure
-		}
-		c.attempts, c.began = bucket.Attempts{}, time.Now()
-	}
-}
-
-// unknown returns the error of a call whose refusal could not be checked. why is the cause of that, or nil.
-func (c *call) unknown(why error) error {
-	err := fmt.Errorf("%w: %w", errMaybeDeposed, c.refusal)
-	if lost, ok := errors.AsType[*OutcomeUnknownError](why); ok { // of a marker
-		why = lost.Err
-	}
-	if why != nil {
-		err = fmt.Errorf("%w; check the refusal: %w", err, bucket.Unclassified(why))
-	}
-	return &OutcomeUnknownError{Op: c.op, Key: c.key, Err: err}
-}
-
-// learnFate collects evidence, the cheapest first, until it decides the fate of the call's attempts.
-func (b *Bucket) learnFate(ctx context.Context, c *call) (bucket.Fate, error) {
-	for _, collect := range []func(context.Context, *call) error{b.checkSoleLeader, b.readAfterMatch, b.cancel} {
-		if c.attempts.Fate(c.evidence) != bucket.FateUnknown {
-			break
-		}
-		if err := collect(ctx, c); err != nil {
-			return bucket.FateUnknown, err
-		}
-	}
-	// The read is the weakest evidence, since a message that was stored and has expired leaves no trace.
-	if stale := c.read.unproven && c.read.msg.Seq < c.expect; c.read.current && !stale {
-		c.evidence.Current, c.evidence.Revision = true, c.read.msg.Seq
-		c.evidence.Rival = c.evidence.Rival || c.follows
-	}
-	return c.attempts.Fate(c.evidence), nil
-}
-
-// checkSoleLeader outlasts ctx a little, since contending callers often reach their deadlines between two attempts.
-func (b *Bucket) checkSoleLeader(ctx context.Context, c *call) (err error) {
-	if c.duplicate { // an attempt was accepted
-		return nil
-	}
-	if ctx.Err() != nil {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), lateCheck)
-		defer cancel()
-	}
-	c.evidence.SoleLeader, err = b.hadSoleLeader(ctx, bucket.Span{Began: c.began, Ended: c.refusedAt})
-	return err
-}
-
-// readAfterMatch reads the revision at which a batch with a Match would begin. A marker would make the next Match of
-// every other writer fail.
-func (b *Bucket) readAfterMatch(ctx context.Context, c *call) error {
-	if c.match == nil || !c.deduplicates {
-		return nil
-	}
-	msg, found, err := b.readMessage(ctx, msgGetRequest{Seq: *c.match + 1})
-	c.examine(msg)
-	c.evidence.Rival = found
-	return err
-}
-
-// cancel stores a marker with the call's ID, unless an attempt is stored.
-func (b *Bucket) cancel(ctx context.Context, c *call) error {
-	for sent := 0; c.deduplicates && b.takesMarkers(); sent++ {
-		ack, err := b.mark(ctx, sent, nats.Header{headerMsgID: {c.id}, headerCancels: {"1"}})
-		switch {
-		case err == nil && !ack.Duplicate:
-			c.evidence.Cancelled = true
-			return nil
-		case err == nil && sent == 0:
-			c.evidence.Own, c.stored = true, ack.Seq
-			return nil
-		case err == nil: // the original may be an earlier marker
-			msg, _, err := b.readMessage(ctx, msgGetRequest{Seq: ack.Seq})
-			c.evidence.Cancelled = first(c.examine(msg), headerCancels) != ""
-			return err
-		case !b.takesMarkers():
-			return nil
-		case errors.Is(err, nats.ErrConnectionClosed):
-			return err
-		case isDuplicate(err): // that would last if an older server leads by now
-			if _, err := b.readSettings(ctx); err != nil || !b.serverDeduplicates() {
-				return err
-			}
-		}
-		if backoff.Sleep(ctx, backoff.Double(writeWaitFirst, sent, writeWaitMost)) != nil {
-			return fmt.Errorf("%w: %w", ctx.Err(), err)
-		}
-	}
-	return nil
 }

@@ -20,12 +20,16 @@ import (
 // This file confirms reads. A deposed stream leader answers them from its stale copy, and can do so even after its
 // successor has acknowledged a write of the same client.
 //
-// While every replica follows one leader there is no deposed one, and the stream's info shows that. Otherwise a marker
-// proves a read: it expects the revision that was read, and only a leader with a majority can store it. That needs
-// nats-server 2.11, and a bucket that takes markers.
+// While every replica follows one leader there is no deposed one, and the stream's info shows that. Otherwise a read
+// needs a marker, which only a leader with a majority can store. If the leader has a tenure, any marker confirms all
+// reads before it. If not, the marker expects the revision that was read, which needs nats-server 2.11. The callers of
+// one process share their markers.
 
 // headerCancels is ours, on a marker that has taken the ID of a call.
 const headerCancels = "Fold-Cancels"
+
+// silenceLife is how long a replica that was silent counts as silent, before the stream's info is read again.
+const silenceLife = time.Second
 
 var errNotConfirmed = errors.New("the stream leader has not confirmed it")
 
@@ -63,13 +67,17 @@ func (b *Bucket) readMessage(ctx context.Context, req msgGetRequest) (msg stored
 }
 
 // ConfirmEntry returns read if that result of [Bucket.Entry] was current, and otherwise a later one. A mirror asks its
-// origin. It is for the packages of this module.
+// origin, or waits to hear from it. It is for the packages of this module.
 func (b *Bucket) ConfirmEntry(ctx context.Context, key string, read kv.Entry, during bucket.Span) (kv.Entry, error) {
 	ctx, cancel := b.deadline(ctx)
 	defer cancel()
 	origin, err := b.writeTarget(ctx)
 	now := keyRead{key: key, msg: storedMsg{Seq: read.Version.Seq()}, during: during}
-	if err == nil && origin != b {
+	isMirror := err == nil && origin.settings.Load().Config.Mirror != nil
+	if isMirror {
+		err = origin.awaitOrigin(ctx, during.Began)
+	}
+	if err == nil && (origin != b || isMirror) {
 		now, err = origin.readKey(ctx, key)
 	}
 	if err == nil {
@@ -88,13 +96,54 @@ func (b *Bucket) ConfirmEntry(ctx context.Context, key string, read kv.Entry, du
 }
 
 // confirm returns read as current, or a later read that is.
-func (b *Bucket) confirm(ctx context.Context, read keyRead) (keyRead, error) {
+func (b *Bucket) confirm(ctx context.Context, read keyRead) (_ keyRead, err error) {
+	if read.current, err = b.hadSoleLeader(ctx, read.during); read.current || err != nil {
+		return read, err
+	}
+	if b.api.reach.tenure().MayCover(read.during) && b.takesMarkers() {
+		if _, err := b.proofs.share(ctx, "", b.proveTenure); err != nil {
+			return read, err
+		}
+		if read.current = b.api.reach.tenure().Covers(read.during); read.current {
+			return read, nil
+		}
+	}
+	current, err := b.proofs.share(ctx, read.key, func(ctx context.Context) (keyRead, error) {
+		return b.confirmKey(ctx, read)
+	})
+	if err != nil {
+		return read, err
+	}
+	return current, nil
+}
+
+// proveTenure stores a marker, and extends the leader's tenure up to it.
+func (b *Bucket) proveTenure(ctx context.Context) (keyRead, error) {
+	sent := time.Now()
+	marker, err := b.storeProof(ctx)
+	if err == nil {
+		err = b.extendTenure(ctx, marker, sent)
+	}
+	return keyRead{}, err
+}
+
+// extendTenure asks the leader whether it has a marker that was sent no earlier than the time sent.
+func (b *Bucket) extendTenure(ctx context.Context, marker uint64, sent time.Time) error {
+	_, err := b.readSettings(ctx)
+	if err == nil {
+		b.api.reach.noteCommit(marker, sent)
+	}
+	return err
+}
+
+// confirmKey returns a read of the key that was current at some moment during the call. read is an earlier one.
+func (b *Bucket) confirmKey(ctx context.Context, read keyRead) (_ keyRead, err error) {
 	var marker uint64 // any message after it was written during this call
 	for attempt := range writeAttempts {
-		sole, err := b.hadSoleLeader(ctx, read.during)
-		read.current = sole
-		if sole || err != nil {
-			return read, err
+		if attempt > 0 {
+			if read.current, err = b.hadSoleLeader(ctx, read.during); read.current || err != nil {
+				return read, err
+			}
 		}
 		unanimous := b.api.reach.unanimity().Holds() // the next read then needs no marker
 		if !unanimous && b.provesKeys() {
@@ -160,8 +209,15 @@ func (b *Bucket) provesKeys() bool {
 //
 // The info of a mirror whose origin can't be read says nothing about the origin's leader, so that one is trusted.
 func (b *Bucket) hadSoleLeader(ctx context.Context, during bucket.Span) (bool, error) {
-	if b.unreplicated() || b.settings.Load().Config.Mirror != nil || b.api.reach.unanimity().Covers(during) {
+	unanimity, settings := b.api.reach.unanimity(), b.settings.Load()
+	if b.unreplicated() || settings.Config.Mirror != nil {
 		return true, nil
+	}
+	if unanimity.Covers(during) || b.api.reach.tenure().Covers(during) {
+		return true, nil
+	}
+	if settings.Config.Replicas > 1 && !unanimity.MayCover(during) && time.Since(settings.read) < silenceLife {
+		return false, nil
 	}
 	info, err := b.readSettings(ctx)
 	switch {
@@ -252,8 +308,8 @@ func (b *Bucket) writeCheck(
 	key := kv.CheckKey(int(b.checks.Load() % protocol.FenceKeys))
 	for wait := resendEvery; ; wait += writeWaitMost { // grows, for a leader that is only slow
 		try, cancel := context.WithTimeout(ctx, wait)
-		marker := &call{retries: retries{op: op, key: key}, repeatable: true}
-		v, err := b.writeAs(try, marker, value, h, atAny, fence)
+		marker := &singleWrite{b: b, value: value, header: h, decide: atAny, fence: fence, repeatable: true}
+		v, err := b.writeAs(try, &call{retries: retries{op: op, key: key}, began: time.Now()}, marker)
 		cancel()
 		lost := errors.Is(err, context.DeadlineExceeded) || errors.Is(err, nats.ErrDisconnected) ||
 			errors.Is(err, errLeaderChanged)

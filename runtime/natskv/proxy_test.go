@@ -1,6 +1,7 @@
 package natskv_test
 
 import (
+	"bytes"
 	"context"
 	"regexp"
 	"slices"
@@ -26,6 +27,8 @@ type proxy struct {
 
 	// silent makes the stream's info say that the leader has not heard from one replica, which may be a deposed leader.
 	silent atomic.Bool
+	// claimsReplicas makes the info of a stream on one server report three replicas, and these followers.
+	claimsReplicas atomic.Pointer[string]
 }
 
 // delay makes the next request whose subject has this part wait for f before it is forwarded.
@@ -100,7 +103,8 @@ func (p *proxy) serve(ctx context.Context, nc *nats.Conn, m *nats.Msg) {
 		if !strings.HasPrefix(subject, "$KV.") {
 			subject = "$JS.API." + subject
 		}
-		if strings.Contains(subject, "CONSUMER.MSG.NEXT") { // answered by deliveries, not by one reply
+		// A pull is answered by deliveries, and the reply to a read can be too large for a client to pass on.
+		if strings.Contains(subject, "CONSUMER.MSG.NEXT") || (a == nil && strings.Contains(subject, "STREAM.MSG.GET")) {
 			_ = nc.PublishMsg(&nats.Msg{Subject: subject, Reply: m.Reply, Header: m.Header, Data: m.Data})
 			return
 		}
@@ -108,7 +112,7 @@ func (p *proxy) serve(ctx context.Context, nc *nats.Conn, m *nats.Msg) {
 		defer cancel()
 		got, err := nc.RequestMsgWithContext(ctx, &nats.Msg{Subject: subject, Header: m.Header, Data: m.Data})
 		if err == nil && a == nil {
-			_ = m.Respond(p.withSilentReplica(got.Data))
+			_ = m.Respond(p.withSilentReplica(p.withClaimedReplicas(got.Data)))
 			return
 		}
 	}
@@ -123,6 +127,17 @@ func (p *proxy) serve(ctx context.Context, nc *nats.Conn, m *nats.Msg) {
 	}
 }
 
+var streamLeader = regexp.MustCompile(`"leader":"[^"]*"`)
+
+func (p *proxy) withClaimedReplicas(reply []byte) []byte {
+	replicas := p.claimsReplicas.Load()
+	if replicas == nil || !bytes.Contains(reply, []byte("stream_info_response")) {
+		return reply
+	}
+	reply = bytes.ReplaceAll(reply, []byte(`"num_replicas":1`), []byte(`"num_replicas":3`))
+	return streamLeader.ReplaceAll(reply, []byte(`$0,"replicas":`+*replicas))
+}
+
 var replicaActive = regexp.MustCompile(`"active":\d+`)
 
 func (p *proxy) withSilentReplica(reply []byte) []byte {
@@ -130,7 +145,7 @@ func (p *proxy) withSilentReplica(reply []byte) []byte {
 	if at == nil || !p.silent.Load() {
 		return reply
 	}
-	return slices.Concat(reply[:at[0]], []byte(`"active":60000000000`), reply[at[1]:])
+	return slices.Concat(reply[:at[0]], []byte(`"active":5000000000`), reply[at[1]:])
 }
 
 // then adds answers while requests come in.

@@ -105,6 +105,34 @@ func unanimousLeader(info *jetstream.StreamInfo) string {
 	return leaderOf(info)
 }
 
+// reportOf returns what a stream's info says about other leaders. Only a server that leaves a lost race no other proof
+// is trusted to step down in time, since a server that was frozen does not.
+func reportOf(info *jetstream.StreamInfo) bucket.Report {
+	c := info.Cluster
+	if c == nil || len(c.Replicas) == 0 || len(c.Replicas) < info.Config.Replicas-1 || !fromLeader(info) {
+		return bucket.Report{}
+	}
+	r := bucket.Report{
+		Leader: leaderOf(info), Last: info.State.LastSeq, TrustsClock: !serverDeduplicates(&info.Config),
+		AllFollowOrStopped: true, LongSilent: true,
+	}
+	for i, silence := range silencesOf(info) {
+		// A replica is offline once it has announced its shutdown, but also if the leader has never met it.
+		peer := c.Replicas[i]
+		if hasStopped := peer.Offline && peer.Active > 0; !hasStopped && silence > protocol.LeaderLease {
+			r.AllFollowOrStopped, r.LongSilent = false, r.LongSilent && peer.Active > bucket.StepDown
+		}
+	}
+	return r
+}
+
+// hasUnclearReplica reports whether a replica shows no time since its last contact, and is not current. Either the
+// leader has never heard from it, or it lags and has answered while the info was put together.
+func hasUnclearReplica(info *jetstream.StreamInfo) bool {
+	isUnclear := func(r *jetstream.PeerInfo) bool { return r.Active == 0 && !r.Current && !r.Offline }
+	return info != nil && info.Cluster != nil && slices.ContainsFunc(info.Cluster.Replicas, isUnclear)
+}
+
 // silencesOf returns the nanoseconds since the leader has heard from each other replica.
 func silencesOf(info *jetstream.StreamInfo) (silences []int64) {
 	for _, r := range info.Cluster.Replicas {
@@ -159,6 +187,7 @@ type reach struct {
 	moves      int  // forced reconnects since the leader last answered
 	movedAt    time.Time
 	unanimous  bucket.Unanimity
+	leading    bucket.Tenure
 	info       *jetstream.StreamInfo // the leader's last one, without its subjects
 }
 
@@ -167,6 +196,7 @@ func (r *reach) note(info *jetstream.StreamInfo, during bucket.Span) {
 	defer r.mu.Unlock()
 	r.replicated = info.Config.Replicas > 1
 	r.unanimous = r.unanimous.After(unanimousLeader(info), during)
+	r.leading = r.leading.After(reportOf(info), during.Ended)
 	if fromLeader(info) {
 		r.moves, r.cutOff = 0, false
 		r.info = new(*info)
@@ -179,6 +209,18 @@ func (r *reach) lastInfo() *jetstream.StreamInfo {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.info
+}
+
+func (r *reach) noteCommit(revision uint64, sent time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.leading = r.leading.AfterCommit(revision, sent)
+}
+
+func (r *reach) tenure() bucket.Tenure {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.leading
 }
 
 func (r *reach) unanimity() bucket.Unanimity {

@@ -211,28 +211,3 @@ func (b *Bucket) checkKeyStored(c *jetstream.StreamConfig, key string) error {
 	}
 	return nil
 }
-
-// writeTarget opens the bucket and returns the one that stores its writes. For a mirror that is the origin: the mirror
-// lags and may be filtered, so it can't decide a conflict or show the fence record. Where the origin's API is denied or
-// not exported, the mirror is all that can be read.
-func (b *Bucket) writeTarget(ctx context.Context) (*Bucket, error) {
-	if err := b.ready(ctx); err != nil {
-		return nil, err
-	}
-	origin := b.origin.Load()
-	if origin == nil || b.checkKeyStored(&b.settings.Load().Config, "") != nil {
-		return b, nil
-	}
-	if !origin.opened.Load() {
-		ask, cancel := context.WithTimeout(ctx, resendEvery)
-		defer cancel()
-		switch _, err := origin.api.exchange(ask, &nats.Msg{Subject: origin.api.prefix + "STREAM.INFO." + origin.stream}); {
-		case errors.Is(err, nats.ErrPermissionViolation):
-			b.origin.Store(nil)
-			return b, nil
-		case errors.Is(err, nats.ErrNoResponders):
-			return b, nil
-		}
-	}
-	return origin.writeTarget(ctx)
-}

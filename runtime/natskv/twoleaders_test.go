@@ -52,11 +52,22 @@ func replicated(t *testing.T, url string) *rig {
 	return r
 }
 
-func newSplit(t *testing.T, r *rig) *split {
+// The followers that a proxy can claim.
+const (
+	bothFollow = `[{"name":"a","current":true,"active":1},{"name":"b","current":true,"active":1}]`
+	oneStopped = `[{"name":"a","current":true,"active":1},{"name":"b","offline":true,"active":5000000000}]`
+	oneKilled  = `[{"name":"a","current":true,"active":1},{"name":"b","active":5000000000}]`
+)
+
+// newSplit puts a proxy before the rig. On one server it claims the followers, and otherwise that one is silent.
+func newSplit(t *testing.T, r *rig, followers ...string) *split {
 	t.Helper()
 	s := &split{rig: r, proxy: newProxyOn(t, r, r.nc)}
 	t.Cleanup(func() { s.proxy.close(t) })
-	s.proxy.silent.Store(true)
+	s.proxy.silent.Store(len(followers) == 0)
+	if len(followers) > 0 {
+		s.proxy.claimsReplicas.Store(&followers[0])
+	}
 	var err error
 	s.writer, err = natskv.Bind(testkit.Context(t), s.proxy.js, "b", natskv.BucketConfig{})
 	wantErr(t, err, nil)
@@ -109,6 +120,18 @@ func TestServersTwoLeaders(t *testing.T) {
 	})
 }
 
+func TestTwoLeaders(t *testing.T) {
+	t.Parallel()
+	r := rigOn(t, natskv.ConnectOptions{URL: natstest.New(t).URL()}, natskv.BucketConfig{History: 64})
+	r.put(t, "first", "1")
+	for i, test := range slices.Concat(twoLeaderTests, deduplicationTests) {
+		if test.name == needsIDCheckedFirst {
+			continue
+		}
+		t.Run(test.name, func(t *testing.T) { test.run(t, newSplit(t, r, oneKilled), "k"+strconv.Itoa(i)) })
+	}
+}
+
 type twoLeaderTest struct {
 	name string
 	run  func(t *testing.T, s *split, key string)
@@ -155,7 +178,7 @@ var twoLeaderTests = []twoLeaderTest{
 		ctx, cancel := context.WithCancel(testkit.Context(t))
 		defer cancel()
 		s.proxy.then(answer{subject: "$KV.b." + key, reply: staleRevision}, answer{subject: "MSG.GET", before: cancel})
-		_, err := s.writer.Update(ctx, key, nil, at, kv.PutOptions{})
+		_, err := s.writer.Update(ctx, key, nil, at, kv.PutOptions{}) // the read uses up the time for late checks
 		wantOnlyUnknown(t, err)
 	}},
 	{"a write that is too large for an ID is not taken for a rival's", func(t *testing.T, s *split, key string) {
@@ -220,8 +243,11 @@ var oldServerTests = []twoLeaderTest{
 	}},
 }
 
+// needsIDCheckedFirst names a test that one server fails, since it checks a message's condition before its ID.
+const needsIDCheckedFirst = "an update that a rival has overwritten succeeds"
+
 var deduplicationTests = []twoLeaderTest{
-	{"an update that a rival has overwritten succeeds", func(t *testing.T, s *split, key string) {
+	{needsIDCheckedFirst, func(t *testing.T, s *split, key string) {
 		for i, refusal := range []string{staleRevision, staleInFlight} {
 			key := key + "." + strconv.Itoa(i)
 			at := kv.Revision(s.put(t, key, "old"))

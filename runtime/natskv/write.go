@@ -110,14 +110,11 @@ func (b *Bucket) write(ctx context.Context, name string, op kv.BatchOp) (kv.Vers
 	return b.writeAt(ctx, name, op.Key, op.Value, b.opHeader(&op), preconditionOf(&op), fence)
 }
 
-// prepareForRaces learns who leads the stream before a conditional write to nats-server 2.11. That release refuses a
-// write while a rival's is in flight, and can't deduplicate. So only a sole leader proves that the rival has won.
+// prepareForRaces learns who leads the stream before a conditional write to a server that can't deduplicate. There a
+// lost race may leave no other proof than that there was a sole leader.
 func (b *Bucket) prepareForRaces(ctx context.Context, op *kv.BatchOp) error {
 	c := &b.settings.Load().Config
-	if c.Replicas <= 1 || b.api.heartbeats || !isConditional(op) {
-		return nil
-	}
-	if levelOfVersion(c.Metadata[metaVersion]) != levelMessageTTL || b.recentSettings() != nil {
+	if c.Replicas <= 1 || b.api.heartbeats || !isConditional(op) || serverDeduplicates(c) || b.recentSettings() != nil {
 		return nil
 	}
 	_, err := b.readSettings(ctx)
@@ -138,70 +135,85 @@ func (b *Bucket) admit(ctx context.Context, key string, o kv.PutOptions) (*Bucke
 
 // writeAt is write for an open bucket. It allows reserved keys.
 func (b *Bucket) writeAt(ctx context.Context, op, key string, value []byte, h nats.Header, decide precondition, fence uint64) (kv.Version, error) {
-	return b.writeAs(ctx, b.newCall(ctx, op, key, messageSize(h, value)), value, h, decide, fence)
+	return b.writeAs(ctx, b.newCall(op, key, messageSize(h, value), true),
+		&singleWrite{b: b, value: value, header: h, decide: decide, fence: fence})
+}
+
+// singleWrite is a write of one message.
+type singleWrite struct {
+	b      *Bucket
+	value  []byte
+	header nats.Header
+	decide precondition
+	fence  uint64
+	// repeatable is true for a marker, which may be stored any number of times.
+	repeatable bool
+
+	// expect is the revision of its own key that the next attempt expects, and check the last attempt's of the fence.
+	expect uint64
+	check  fenceCheck
 }
 
 // writeAs makes the attempts of a call that is one message.
-func (b *Bucket) writeAs(
-	ctx context.Context, c *call, value []byte, h nats.Header, decide precondition, fence uint64,
-) (kv.Version, error) {
-	var err error
-	if c.expect, err = decide(expectAny, nil); err != nil {
+func (b *Bucket) writeAs(ctx context.Context, c *call, s *singleWrite) (_ kv.Version, err error) {
+	if s.expect, err = s.decide(expectAny, nil); err != nil {
 		return kv.Version{}, fmt.Errorf("%s: %w", c.op, err)
 	}
-	c.onOwnKey = c.expect != expectAny
-	h = c.identify(h)
-	return b.complete(ctx, c, func() (seq uint64, again bool, err error) {
-		check := b.checkOf(fence)
-		seq, err = b.publishUnder(ctx, c.op, b.message(c.key, value, check.header(b, h, c.expect)), fence)
-		if err == nil {
-			return seq, false, nil
-		}
-		c.refused(err, conditionsOf(check, c.expect))
-		var stop error
-		switch {
-		case apiCode(err) == codeWrongLastSeq && check.enabled():
-			stop = b.checkMoved(ctx, check)
-		case apiCode(err) == codeWrongLastSeq:
-			stop = b.recheckOwnKey(ctx, c, decide)
-		case !isMismatch(err) && !isDuplicate(err) && !leaderless(err):
-			return 0, false, b.writeRefused(c.op, c.key, err)
-		}
-		if stop != nil {
-			return 0, false, fmt.Errorf("%s: %w", c.op, stop)
-		}
-		return 0, true, err
-	})
+	c.write.OwnKey = s.expect != expectAny
+	return b.complete(ctx, c, s, c.step(nil))
 }
 
-// conditionsOf describes an attempt that checks the fence, and expects revisions of keys.
-func conditionsOf(check fenceCheck, expect ...uint64) bucket.Refused {
-	r := bucket.Refused{Expected: check.expect, Creates: check.absent}
-	for _, revision := range expect {
-		if revision != expectAny {
-			r.Expected, r.Creates = max(r.Expected, revision), r.Creates || revision == 0
-		}
-	}
-	return r
-}
-
-// recheckOwnKey reads the call's key after a wrong-sequence error. It sets the revision to expect next, or returns why
-// the write fails.
-func (b *Bucket) recheckOwnKey(ctx context.Context, c *call, decide precondition) error {
-	read, err := b.readKey(ctx, c.key)
-	if err != nil {
-		return rereadError(c.key, err)
-	}
-	c.examineKey(read)
-	if c.evidence.Own {
-		return nil
-	}
-	expect, err := b.decideOn(ctx, &read, decide, c.expect)
-	c.examineKey(read)
+func (s *singleWrite) attempt(ctx context.Context, c *call) (seq uint64, r bucket.Refused, err error) {
+	b := s.b
+	s.header, s.check = c.identify(s.header), b.checkOf(s.fence)
+	seq, err = b.publishUnder(ctx, c.op, b.message(c.key, s.value, s.check.header(b, s.header, s.expect)), s.fence)
 	if err == nil {
-		c.expect, c.corrected = expect, expect != c.expect
+		return seq, r, nil
 	}
-	return err
+	r = refusalOf(err, s.check, s.expect)
+	r.Open = r.Open && !s.repeatable
+	switch {
+	case apiCode(err) == codeWrongLastSeq:
+		r.Cause = bucket.Mismatch
+	case isMismatch(err) && c.write.OwnKey:
+		r.Cause = bucket.Busy
+	case isMismatch(err), isDuplicate(err), leaderless(err):
+		r.Cause = bucket.Passing
+	default:
+		r.Cause, err = bucket.Lasting, b.writeRefused(c.op, c.key, err)
+	}
+	return 0, r, err
+}
+
+func (s *singleWrite) recheck(ctx context.Context, c *call, forProof bool) (r bucket.KeyRead, err error) {
+	if s.check.enabled() {
+		err = s.b.checkMoved(ctx, s.check)
+	} else {
+		r, err = s.readOwnKey(ctx, c)
+	}
+	if err != nil {
+		return r, fmt.Errorf("%s: %w", c.op, err)
+	}
+	if c.write.OwnKey && !forProof {
+		s.expect, c.corrected = r.Expect, r.Expect != s.expect
+	}
+	return r, nil
+}
+
+// readOwnKey reads the key of a conditional write, and evaluates the condition.
+func (s *singleWrite) readOwnKey(ctx context.Context, c *call) (r bucket.KeyRead, err error) {
+	read, err := s.b.readKey(ctx, c.key)
+	if err != nil {
+		return r, rereadError(c.key, err)
+	}
+	if !c.owns(read.msg.header()) {
+		r.Expect, err = s.b.decideOn(ctx, &read, s.decide, s.expect)
+	}
+	h := read.msg.header()
+	r.Revision, r.Own, r.Current, r.Unproven = read.msg.Seq, c.owns(h), read.current, read.unproven
+	hasSameCondition := first(h, headerExpectedOf) == "" && first(h, headerExpectedSeq) == strconv.FormatUint(s.expect, 10)
+	r.Follows = hasSameCondition && c.id != "" && !r.Own // without an ID, its own message looks like a rival's
+	return r, err
 }
 
 func rereadError(key string, err error) error {

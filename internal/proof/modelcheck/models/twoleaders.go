@@ -2,6 +2,7 @@ package models
 
 import (
 	"fmt"
+	"time"
 
 	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/proof/modelcheck"
@@ -9,16 +10,18 @@ import (
 
 // The two-leaders model has one call that writes under a condition on one key, which is its own or that of a fence. A
 // deposed leader gets each of its messages too, and may refuse it from a stale log. The current leader's copy is
-// delayed without limit, and the writer takes the first reply. A rival writes the key meanwhile, and reads may be
-// stale.
+// delayed, and the writer takes the first reply. A rival writes the key meanwhile, and reads may be stale. A replica may
+// be down, so that the stream's info proves nothing by itself.
 //
-// The writer may take any step that package bucket allows, so the model does not depend on the order that natskv uses.
+// The writer takes exactly the steps that bucket.Write names.
 //
-// Not modelled: a key whose messages are removed during the call, and a leader that has forgotten an ID.
+// Not modelled: a key whose messages are removed during the call, a copy that is delayed beyond the duplicate window,
+// and a leader that forgets an ID sooner.
 
 const (
-	tlLog      = 8
+	tlLog      = 10
 	tlAttempts = 3
+	tlWindow   = time.Minute
 )
 
 type tlKind uint8
@@ -28,37 +31,34 @@ const (
 	tlDelete                   // its delete marker
 	tlPurge                    // removes the key's messages, and leaves no marker
 	tlOwn
-	tlCancel
+	tlMarker
 )
 
-// tlEntry is a message of the log. The ith has revision i+1, and followed the key's revision after.
+// tlEntry is a message of the log. The ith has revision i+1, and followed the key's revision after. id numbers the
+// call's IDs from 1, and is 0 for none.
 type tlEntry struct {
-	kind  tlKind
-	after uint8
+	kind      tlKind
+	after, id uint8
 }
 
-type tlAnswer uint8
-
-const (
-	tlUnanswered tlAnswer = iota
-	tlSuccess
-	tlNotStored
-)
+// tlCopy is an attempt on its way to the current leader. It is zero if there is none.
+type tlCopy struct{ expect, id uint8 }
 
 type tlState struct {
 	log             [tlLog]tlEntry
 	n, old, others  uint8 // old is the length of the deposed leader's log
+	forgotten       uint8 // the length of the log when the duplicate window passed
 	deposed, hadTwo bool  // hadTwo: it existed at some time during the call
 	wasDeposed      bool
+	late, lostOne   bool // the window has passed; the reply to a marker was lost
 
-	expect   uint8
-	sent     uint8
-	flying   [tlAttempts]uint8 // the expected revision plus one of each copy for the current leader
-	waiting  bool              // for a reply to the last attempt
-	atOld    bool              // the deposed leader has a copy of it
-	attempts bucket.Attempts
-	evidence bucket.Evidence
-	answer   tlAnswer
+	expect, sent, id uint8
+	flying           [tlAttempts]tlCopy
+	waiting          bool // for a reply to the last attempt
+	atOld            bool // the deposed leader has a copy of it
+	refused          bool // the deposed leader has refused an attempt
+	write            bucket.Write
+	next             bucket.Action // zero before the call
 }
 
 type tlAction struct {
@@ -70,16 +70,18 @@ type tlWorld struct {
 	name string
 	// creates: the call expects no value. fenced: its message goes to another key than the one that it checks.
 	creates, fenced bool
-	deduplicates    bool
-	forge           tlForge
+	// A server that deduplicates has no tenure here, as for a process that has started after a replica was killed.
+	deduplicates bool
+	forge        tlForge
 }
 
 type tlForge struct {
-	refused  func(*bucket.Refused)
-	resend   func(*bucket.Resend)
-	evidence func(*bucket.Evidence)
-	// trusts takes each refusal for proof, and noID leaves the ID out of the marker.
-	trusts, noID bool
+	begin   func(*bucket.Write)
+	refused func(*bucket.Refused)
+	// unconfirmed takes each read for current, noID leaves the ID out of the marker, and noTenure ignores a tenure.
+	unconfirmed, noID, noTenure bool
+	// stopsClock hides from the writer that the duplicate window has passed.
+	stopsClock bool
 }
 
 // Properties of the two-leaders model.
@@ -87,6 +89,7 @@ const (
 	tlOnce      = "a call is stored at most once"
 	tlNever     = "a call that fails is not stored, now or later"
 	tlTrue      = "a call that succeeds is stored"
+	tlDefinite  = "with one leader and no lost reply, a call has a definite outcome"
 	tlRecovered = "a call that a deposed leader has refused succeeds"
 )
 
@@ -103,18 +106,37 @@ func (w *tlWorld) revision(s *tlState, n uint8) (revision uint8) {
 	return revision
 }
 
-func (s *tlState) count(kind tlKind, n uint8) (count int) {
-	for _, e := range s.log[:n] {
-		if e.kind == kind {
+func (s *tlState) stored() (count int) {
+	for _, e := range s.log[:s.n] {
+		if e.kind == tlOwn {
 			count++
 		}
 	}
 	return count
 }
 
-func (w *tlWorld) store(s *tlState, kind tlKind) {
-	s.log[s.n] = tlEntry{kind, w.revision(s, s.n)}
+// original returns the revision of the message by which a leader with the first n entries recognizes an ID, or 0.
+func (w *tlWorld) original(s *tlState, n, id uint8) uint8 {
+	for i := s.forgotten; i < n && w.deduplicates; i++ {
+		if s.log[i].id == id && id != 0 {
+			return i + 1
+		}
+	}
+	return 0
+}
+
+func (w *tlWorld) store(s *tlState, kind tlKind, id uint8) {
+	s.log[s.n] = tlEntry{kind, w.revision(s, s.n), id}
 	s.n++
+}
+
+// step passes a result to the writer.
+func (w *tlWorld) step(s *tlState, result bucket.Result) {
+	var now time.Duration
+	if s.late && !w.forge.stopsClock {
+		now = tlWindow
+	}
+	s.next = s.write.Step(result, now)
 }
 
 func (w *tlWorld) next(s tlState, a tlAction) (tlState, bool) {
@@ -124,7 +146,7 @@ func (w *tlWorld) next(s tlState, a tlAction) (tlState, bool) {
 		kind := map[string]tlKind{"put": tlOther, "delete": tlDelete, "purge": tlPurge}[a.verb]
 		if ok = s.others > 0 && (kind == tlOther || w.creates) && (kind != tlPurge || s.sent == 0); ok {
 			s.others--
-			w.store(&s, kind)
+			w.store(&s, kind, 0)
 		}
 	case "depose":
 		if ok = !s.wasDeposed; ok {
@@ -132,157 +154,195 @@ func (w *tlWorld) next(s tlState, a tlAction) (tlState, bool) {
 		}
 	case "step down":
 		ok, s.deposed, s.atOld = s.deposed, false, false
+	case "the window passes":
+		underWay := s.next.Verb == bucket.Send || s.flying != [tlAttempts]tlCopy{}
+		ok = w.deduplicates && !s.late && s.sent > 0 && !underWay
+		s.late, s.forgotten = true, s.n
 	case "arrive", "arrive while busy":
-		if ok = s.flying[a.n] != 0; ok {
+		if ok = s.flying[a.n].id != 0; ok {
 			w.arrive(&s, a.n, a.verb != "arrive")
 		}
 	case "deposed refuses", "deposed is busy":
-		named := w.revision(&s, s.old)
-		if a.verb == "deposed is busy" {
-			named = 0
-		} else if named == s.expect {
-			break // it proposes the message, and never replies
-		}
-		if ok = s.waiting && s.atOld && (!w.deduplicates || s.count(tlOwn, s.old) == 0); ok {
-			w.refuse(&s, named)
+		named, busy := w.revision(&s, s.old), a.verb == "deposed is busy"
+		proposes := named == s.expect && !busy // and then it never replies
+		if ok = s.waiting && s.atOld && !proposes && w.original(&s, s.old, s.id) == 0; ok {
+			s.refused = true
+			w.refuse(&s, named, busy)
 		}
 	default:
-		ok = s.answer == tlUnanswered && !s.waiting && w.act(&s, a)
+		ok = !s.waiting && w.act(&s, a.verb == "act with the other answer")
 	}
-	s.hadTwo = s.hadTwo || s.deposed && s.sent > 0
+	s.hadTwo = s.hadTwo || (s.deposed && s.sent > 0)
 	return s, ok
 }
 
 // arrive has the current leader process a copy. It is busy if another message on the key awaits its commit.
 func (w *tlWorld) arrive(s *tlState, attempt uint8, busy bool) {
-	expect, heard := s.flying[attempt]-1, s.waiting && attempt == s.sent-1
-	s.flying[attempt] = 0
-	now := w.revision(s, s.n)
-	switch known := w.deduplicates && s.count(tlOwn, s.n)+s.count(tlCancel, s.n) > 0; {
-	case !known && (busy || now != expect):
-		if busy {
-			now = 0
-		}
+	c, heard := s.flying[attempt], s.waiting && attempt == s.sent-1
+	s.flying[attempt] = tlCopy{}
+	now, at := w.revision(s, s.n), w.original(s, s.n, c.id)
+	if at == 0 && (busy || now != c.expect) {
 		if heard {
-			w.refuse(s, now)
+			w.refuse(s, now, busy)
 		}
 		return
-	case !known:
-		w.store(s, tlOwn)
+	}
+	if at == 0 {
+		w.store(s, tlOwn, c.id)
+		at = s.n
 	}
 	if heard {
-		s.waiting, s.answer = false, tlSuccess
+		s.waiting = false
+		w.step(s, bucket.Stored{Revision: uint64(at)})
 	}
 }
 
-func (w *tlWorld) refuse(s *tlState, named uint8) {
-	r := bucket.Refused{
-		Expected: uint64(s.expect), Creates: s.expect == 0, Named: uint64(named), Deduplicates: w.deduplicates,
+func (w *tlWorld) refuse(s *tlState, named uint8, busy bool) {
+	r := bucket.Refused{Cause: bucket.Mismatch, Open: true, Expected: uint64(s.expect), Creates: s.expect == 0}
+	switch {
+	case !busy:
+		r.Named = uint64(named)
+	case w.fenced:
+		r.Cause = bucket.Passing
+	default:
+		r.Cause = bucket.Busy
 	}
 	if w.forge.refused != nil {
 		w.forge.refused(&r)
 	}
-	s.waiting, s.atOld, s.attempts, s.evidence = false, false, s.attempts.After(r), bucket.Evidence{}
-	if w.forge.trusts {
-		s.attempts = bucket.Attempts{}
-	}
+	s.waiting, s.atOld = false, false
+	w.step(s, r)
 }
 
-// act takes a step of the writer.
-func (w *tlWorld) act(s *tlState, a tlAction) bool {
-	switch {
-	case a.verb == "send":
-		return w.send(s, a.n)
-	case s.sent == 0:
-		return false
-	case a.verb == "ask for the leader":
-		s.evidence.SoleLeader = !s.hadTwo
-	case a.verb == "read", a.verb == "read from the deposed":
-		n := s.n
-		if a.verb != "read" {
-			n = s.old
+// act takes the writer's next action. other selects the second of two possible answers: that of the deposed leader, of
+// a leader that misses a replica, or none.
+func (w *tlWorld) act(s *tlState, other bool) bool {
+	seen := s.n
+	if other {
+		seen = s.old
+	}
+	switch a := s.next; a.Verb {
+	case 0:
+		w.begin(s, seen)
+		return !other || s.deposed
+	case bucket.Send:
+		if a.NewID {
+			s.id++
 		}
-		w.read(s, n, a.verb == "read")
-		return !w.fenced && (a.verb == "read" || s.deposed)
-	case a.verb == "cancel" && w.deduplicates && !s.evidence.Cancelled:
-		s.evidence.Own = s.count(tlOwn, s.n) > 0
-		if s.evidence.Cancelled = !s.evidence.Own; s.evidence.Cancelled && !w.forge.noID {
-			w.store(s, tlCancel)
-		}
-	case a.verb == "return":
-		e := s.evidence
-		if w.forge.evidence != nil {
-			w.forge.evidence(&e)
-		}
-		answers := map[bucket.Fate]tlAnswer{bucket.FateStored: tlSuccess, bucket.FateAbsent: tlNotStored}
-		s.answer = answers[s.attempts.Fate(e)]
+		s.flying[s.sent], s.waiting, s.atOld = tlCopy{s.expect, s.id}, true, s.deposed
+		s.sent++
+	case bucket.Wait:
+		w.step(s, bucket.Waited{GivesUp: s.sent == tlAttempts})
+	case bucket.ReadKey:
+		w.step(s, w.readKey(s, seen, a.ForProof))
+		return !other || s.deposed
+	case bucket.ReadRevision:
+		found := uint8(a.Revision) <= seen
+		own := found && s.log[a.Revision-1].kind == tlOwn
+		w.step(s, bucket.RevisionRead{Own: own, Other: found && !own})
+		return !other || s.deposed
+	case bucket.ReadInfo:
+		hasTenure := !w.deduplicates && !w.forge.noTenure
+		shows := !other || (hasTenure && a.Revision != 0)
+		w.step(s, bucket.InfoRead{SoleLeader: shows && !s.hadTwo, HasTenure: hasTenure})
+		return true
+	case bucket.StoreMarker:
+		return w.mark(s, a.WithID, other)
 	default:
 		return false
 	}
-	return true
+	return !other
 }
 
-func (w *tlWorld) read(s *tlState, n uint8, current bool) {
+// begin starts the call. Unless it creates, it expects what a leader with the first n entries has shown.
+func (w *tlWorld) begin(s *tlState, n uint8) {
+	s.id, s.write = 1, bucket.Write{OwnKey: !w.fenced}
+	if w.deduplicates {
+		s.write.Window = tlWindow
+	}
+	if !w.creates {
+		s.expect = w.revision(s, n)
+	}
+	if w.forge.begin != nil {
+		w.forge.begin(&s.write)
+	}
+	w.step(s, nil)
+}
+
+// readKey evaluates the condition on the first n entries. As in natskv, a failure that a stale read can explain is
+// confirmed.
+func (w *tlWorld) readKey(s *tlState, n uint8, forProof bool) (r bucket.KeyRead) {
 	revision := w.revision(s, n)
-	s.evidence.Current, s.evidence.Revision = current, uint64(revision)
+	if w.fenced {
+		return bucket.KeyRead{Holds: revision <= s.expect}
+	}
+	exists := func() bool { return revision > 0 && s.log[revision-1].kind != tlDelete }
+	if r.Current = (w.creates && exists()) || (!w.creates && revision < s.expect); r.Current && !w.forge.unconfirmed {
+		revision = w.revision(s, s.n)
+	}
+	r.Revision, r.Expect = uint64(revision), uint64(revision)
+	r.Holds = (w.creates && !exists()) || (!w.creates && revision == s.expect)
 	if revision > 0 {
 		last := s.log[revision-1]
-		s.evidence.Own = s.evidence.Own || last.kind == tlOwn
-		s.evidence.Rival = last.after == s.expect && (s.expect != 0 || current)
+		r.Own = last.kind == tlOwn && last.id == s.id
+		r.Follows = !r.Own && last.after == s.expect
 	}
+	if r.Holds && !forProof {
+		s.expect = revision
+	}
+	return r
 }
 
-// send sends an attempt. The first one expects what a read has shown, and a create may go on to expect a delete marker.
-func (w *tlWorld) send(s *tlState, fromDeposed uint8) bool {
-	n := s.n
-	if fromDeposed == 1 {
-		n = s.old
-	}
-	switch seen := w.revision(s, n); {
-	case s.sent == tlAttempts, s.evidence.Cancelled, fromDeposed == 1 && !s.deposed:
+// mark has the current leader process a marker.
+func (w *tlWorld) mark(s *tlState, withID, loseReply bool) bool {
+	if loseReply && s.lostOne {
 		return false
-	case w.creates && s.sent > 0 && seen > 0 && s.log[seen-1].kind == tlDelete, !w.creates && s.sent == 0:
-		s.expect = seen
 	}
-	r := bucket.Resend{Deduplicates: w.deduplicates, OnOwnKey: !w.fenced, Expected: uint64(s.expect)}
-	if w.forge.resend != nil {
-		w.forge.resend(&r)
+	var id uint8
+	if withID && !w.forge.noID {
+		id = s.id
 	}
-	if !s.attempts.MayResend(r) {
-		if s.attempts.Fate(s.evidence) != bucket.FateAbsent {
-			return false
-		}
-		s.attempts = bucket.Attempts{}
+	r := bucket.Marked{Revision: uint64(w.original(s, s.n, id))}
+	if r.Duplicate = r.Revision != 0; !r.Duplicate {
+		w.store(s, tlMarker, id)
+		r.Revision = uint64(s.n)
 	}
-	s.flying[s.sent], s.waiting, s.atOld = s.expect+1, true, s.deposed
-	s.sent++
+	if loseReply {
+		s.lostOne, r = true, bucket.Marked{Again: true}
+	}
+	w.step(s, r)
 	return true
 }
 
 func (w *tlWorld) model() modelcheck.Model[tlState, tlAction] {
-	stored := func(s tlState) int { return s.count(tlOwn, s.n) }
+	ends := func(s tlState, outcome bucket.Outcome) bool {
+		return s.next.Verb == bucket.Done && s.next.Outcome == outcome
+	}
 	return modelcheck.Model[tlState, tlAction]{
-		Name: w.name, Init: []tlState{{log: [tlLog]tlEntry{{kind: tlOther}}, n: 1, others: 3}}, Next: w.next,
+		Name: w.name, Init: []tlState{{log: [tlLog]tlEntry{{kind: tlOther}}, n: 1, others: 2}}, Next: w.next,
 		Actions: func(_ tlState, out []tlAction) []tlAction {
 			for _, verb := range []string{
-				"put", "delete", "purge", "depose", "step down", "deposed refuses", "deposed is busy",
-				"send", "ask for the leader", "read", "read from the deposed", "cancel", "return",
+				"put", "delete", "purge", "depose", "step down", "the window passes", "deposed refuses",
+				"deposed is busy", "act", "act with the other answer",
 			} {
 				out = append(out, tlAction{verb: verb})
 			}
 			for n := range uint8(tlAttempts) {
 				out = append(out, tlAction{"arrive", n}, tlAction{"arrive while busy", n})
 			}
-			return append(out, tlAction{"send", 1})
+			return out
 		},
 		Encode: func(s tlState, out []byte) []byte { return fmt.Append(out, s) },
 		Properties: []modelcheck.Property[tlState]{
-			modelcheck.Always(tlOnce, func(s tlState) bool { return stored(s) <= 1 }),
-			modelcheck.Always(tlNever, func(s tlState) bool { return s.answer != tlNotStored || stored(s) == 0 }),
-			modelcheck.Always(tlTrue, func(s tlState) bool { return s.answer != tlSuccess || stored(s) > 0 }),
-			modelcheck.Sometimes(tlRecovered, func(s tlState) bool {
-				return s.answer == tlSuccess && s.hadTwo && s.attempts.Open
+			modelcheck.Always(tlOnce, func(s tlState) bool { return s.stored() <= 1 }),
+			modelcheck.Always(tlNever, func(s tlState) bool { return !ends(s, bucket.OutcomeAbsent) || s.stored() == 0 }),
+			modelcheck.Always(tlTrue, func(s tlState) bool {
+				return !ends(s, bucket.OutcomeStored) || s.log[s.next.Revision-1].kind == tlOwn
 			}),
+			modelcheck.Always(tlDefinite, func(s tlState) bool {
+				return !ends(s, bucket.OutcomeUnknown) || s.hadTwo || s.late
+			}),
+			modelcheck.Sometimes(tlRecovered, func(s tlState) bool { return ends(s, bucket.OutcomeStored) && s.refused }),
 		},
 	}
 }
@@ -305,30 +365,27 @@ func twoLeadersModels() (all []modelcheck.Case) {
 	// Without IDs nothing shows that a fenced put is stored.
 	fenced := tlFenced.withoutIDs()
 	all = append(all, modelcheck.CaseOf(fenced.model(), modelcheck.Options{Ignore: []string{tlRecovered}}))
-	return append(all, modelcheck.CaseOf(slModel(slForge{}), modelcheck.Options{}))
+	return append(all, soleLeaderModels()...)
 }
 
 func twoLeadersMutations() (all []modelcheck.Mutation) {
-	type (
-		refused  = bucket.Refused
-		resend   = bucket.Resend
-		evidence = bucket.Evidence
-	)
 	add := func(w tlWorld, name, property string, f tlForge, ignore ...string) {
 		w.forge = f
 		o := modelcheck.Options{Ignore: append(ignore, tlRecovered)}
-		all = append(all, modelcheck.MutationOf(w.name+": "+name, w.model(), o, property, 12))
+		all = append(all, modelcheck.MutationOf(w.name+": "+name, w.model(), o, property, 20))
 	}
-	add(tlUpdate, "a refusal is trusted", tlNever, tlForge{trusts: true})
-	add(tlFenced, "a refusal is trusted", tlNever, tlForge{trusts: true})
-	add(tlFenced.withoutIDs(), "a refusal is trusted", tlOnce, tlForge{trusts: true}, tlNever)
-	add(tlCreate, "a key can't become absent", tlNever, tlForge{refused: func(r *refused) { r.Creates = false }})
-	add(tlUpdate.withoutIDs(), "its own message is taken for a rival's", tlNever,
-		tlForge{refused: func(r *refused) { r.Deduplicates = true }})
-	add(tlCreate.withoutIDs(), "any attempt may be sent again", tlOnce,
-		tlForge{resend: func(r *resend) { r.Deduplicates = true }}, tlNever)
-	add(tlUpdate, "a read is not confirmed", tlNever,
-		tlForge{evidence: func(e *evidence) { e.Current = e.Revision != 0 }})
+	trusts := tlForge{refused: func(r *bucket.Refused) { r.Open = false }}
+	window := func(d time.Duration) tlForge { return tlForge{begin: func(w *bucket.Write) { w.Window = d }} }
+	add(tlUpdate, "a refusal is trusted", tlNever, trusts)
+	add(tlFenced, "a refusal is trusted", tlNever, trusts)
+	add(tlFenced.withoutIDs(), "a refusal is trusted", tlOnce, trusts, tlNever)
+	add(tlCreate, "a key can't become absent", tlNever, tlForge{refused: func(r *bucket.Refused) { r.Creates = false }})
+	add(tlUpdate.withoutIDs(), "the server is taken to deduplicate", tlNever, window(tlWindow))
+	add(tlFenced.withoutIDs(), "any attempt may be sent again", tlOnce, window(tlWindow), tlNever)
+	add(tlUpdate, "a read is not confirmed", tlNever, tlForge{unconfirmed: true})
 	add(tlFenced, "the marker has no ID", tlNever, tlForge{noID: true})
+	add(tlFenced, "the duplicate window is ignored", tlOnce, tlForge{stopsClock: true}, tlNever)
+	add(tlCreate, "the ID is not used for a short window", tlDefinite, window(0), tlTrue)
+	add(tlCreate.withoutIDs(), "a leader's tenure proves nothing", tlDefinite, tlForge{noTenure: true})
 	return append(all, soleLeaderMutations()...)
 }

@@ -1,0 +1,134 @@
+package bucket_test
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/typedfold/fold/internal/bucket"
+)
+
+// later lets a minute pass before the next result.
+type later struct{}
+
+// play passes results to a write, and describes its actions.
+func play(w bucket.Write, results ...any) string {
+	var now time.Duration
+	actions := []string{describe(w.Step(nil, now))}
+	for _, r := range results {
+		if result, ok := r.(bucket.Result); ok {
+			actions = append(actions, describe(w.Step(result, now)))
+		} else {
+			now += time.Minute
+		}
+	}
+	return strings.Join(actions, ", ")
+}
+
+func describe(a bucket.Action) string {
+	text := map[bucket.Verb]string{
+		bucket.Send: "send", bucket.Wait: "wait", bucket.ReadKey: "key", bucket.ReadRevision: "read",
+		bucket.ReadInfo: "info", bucket.StoreMarker: "marker", bucket.Done: []string{"unknown", "stored", "absent"}[a.Outcome],
+	}[a.Verb]
+	if a.Revision != 0 {
+		text += fmt.Sprint(" ", a.Revision)
+	}
+	if a.NewID || a.WithID {
+		text += " with ID"
+	}
+	return text
+}
+
+func TestStepsOfAWrite(t *testing.T) {
+	type (
+		results = []any
+		read    = bucket.KeyRead
+	)
+	var (
+		update    = bucket.Write{OwnKey: true, Window: 20 * time.Second}
+		oldUpdate = bucket.Write{OwnKey: true}
+		put       = bucket.Write{Window: 20 * time.Second}
+		oldPut    = bucket.Write{}
+		match     = bucket.Write{Begins: 9, Window: 20 * time.Second}
+
+		busy      = bucket.Refused{Cause: bucket.Busy, Open: true, Expected: 8}
+		stale     = bucket.Refused{Cause: bucket.Mismatch, Open: true, Expected: 8, Named: 7}
+		moved     = bucket.Refused{Cause: bucket.Mismatch, Open: true, Expected: 8, Named: 9}
+		exists    = bucket.Refused{Cause: bucket.Mismatch, Open: true, Creates: true, Named: 7}
+		notLeader = bucket.Refused{Cause: bucket.Passing, Open: true}
+		full      = bucket.Refused{Open: true}
+		mismatch  = bucket.Refused{Cause: bucket.Mismatch, Open: true}
+
+		waited       = bucket.Waited{}
+		sole, silent = bucket.InfoRead{SoleLeader: true}, bucket.InfoRead{}
+		tenured      = bucket.InfoRead{HasTenure: true}
+		marked       = bucket.Marked{Revision: 20}
+	)
+	for _, test := range []struct {
+		name    string
+		write   bucket.Write
+		results results
+		want    string
+	}{
+		{"an acknowledgement", put, results{bucket.Stored{Revision: 9}}, "stored 9"},
+		{"a lost reply", put, results{bucket.Unanswered{}}, "unknown"},
+		{"an attempt that was not sent", put, results{bucket.Refused{}}, "absent"},
+		{"a later revision", oldUpdate, results{moved, read{Revision: 9}}, "key, absent"},
+		{"a later revision that is not its own", update, results{busy, waited, moved, read{Revision: 9}},
+			"wait, send, key, absent"},
+		{"a later revision that may be its own", oldUpdate, results{busy, waited, moved, read{Revision: 10}, silent},
+			"wait, send, key, info, unknown"},
+		{"a later revision after the window", update, results{busy, waited, later{}, moved, read{Revision: 10}, silent},
+			"wait, send, key, info, unknown"},
+		{"its own message", update, results{stale, read{Revision: 9, Own: true}}, "key, stored 9"},
+		{"a rival", oldUpdate, results{busy, waited, moved, read{Revision: 9, Follows: true}}, "wait, send, key, absent"},
+		{"a hot key", update, results{busy, waited, busy, read{Revision: 12}, sole}, "wait, send, key, info, absent"},
+		{"a condition that still holds", update, results{stale, read{Holds: true, Expect: 8, Revision: 8}, waited},
+			"key, wait, send"},
+		{"the end of its attempts", update, results{busy, bucket.Waited{GivesUp: true}, sole}, "wait, info, absent"},
+
+		{"a create with a replica down", update, results{exists, read{Revision: 9, Current: true}, silent, marked},
+			"key, info, marker with ID, absent"},
+		{"a create on an old server", oldUpdate, results{exists, read{Revision: 9, Current: true}, tenured, marked, sole},
+			"key, info, marker, info 20, absent"},
+		{"a create just after an election", oldUpdate, results{exists, read{Revision: 9, Current: true}, silent},
+			"key, info, unknown"},
+		{"a key that is still there", oldUpdate, results{exists, read{Revision: 7, Current: true}}, "key, absent"},
+		{"a key that is still there, without markers", update,
+			results{exists, read{Revision: 7, Current: true}, silent, bucket.Marked{}}, "key, info, marker with ID, absent"},
+		{"a key that is gone", oldUpdate, results{stale, read{Current: true}}, "key, absent"},
+		{"a read that may be stale", oldUpdate, results{stale, read{Revision: 7, Current: true, Unproven: true}, silent},
+			"key, info, unknown"},
+		{"a stale rival of a create", oldUpdate, results{exists, read{Revision: 9, Follows: true}, silent},
+			"key, info, unknown"},
+		{"a create after the named delete", oldUpdate, results{exists, read{Holds: true, Expect: 7, Revision: 7}, waited},
+			"key, wait, send"},
+		{"a create after a later delete", oldUpdate,
+			results{exists, read{Holds: true, Expect: 9, Revision: 9}, waited, sole}, "key, wait, info, send with ID"},
+		{"a rival of the second condition", update, results{
+			exists, read{Holds: true, Expect: 8, Revision: 8}, waited, stale, read{Revision: 9, Follows: true},
+		}, "key, wait, send, key, info"},
+
+		{"a put is sent again", put, results{notLeader, waited}, "wait, send"},
+		{"but not after the window", put, results{notLeader, later{}, waited, silent}, "wait, info, unknown"},
+		{"nor without an ID", oldPut, results{notLeader, waited, silent}, "wait, info, unknown"},
+		{"a marker finds the attempt", put, results{full, silent, bucket.Marked{Revision: 9, Duplicate: true}},
+			"info, marker with ID, stored 9"},
+		{"a marker finds an earlier marker", put, results{
+			full, silent, bucket.Marked{Again: true}, bucket.Marked{Revision: 9, Duplicate: true},
+			bucket.RevisionRead{Other: true},
+		}, "info, marker with ID, marker with ID, read 9, absent"},
+		{"a marker after the window", put, results{full, silent, later{}, marked}, "info, marker with ID, unknown"},
+		{"a duplicate", put, results{bucket.Refused{Open: true, Duplicate: true}}, "marker with ID"},
+		{"a failed check", put, results{full, bucket.Unanswered{}}, "info, unknown"},
+		{"a match needs no marker", match, results{mismatch, read{}, silent, bucket.RevisionRead{Other: true}},
+			"key, info, read 9, absent"},
+		{"a match finds its own batch", match, results{mismatch, read{}, silent, bucket.RevisionRead{Own: true}},
+			"key, info, read 9, stored 9"},
+	} {
+		if got, want := play(test.write, test.results...), "send, "+test.want; got != want {
+			t.Errorf("%s:\n got %s\nwant %s", test.name, got, want)
+		}
+	}
+}

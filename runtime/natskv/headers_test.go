@@ -72,3 +72,23 @@ func FuzzStoredHeaders(f *testing.F) {
 		}
 	})
 }
+
+// TestAnIDCostsTheDecoderNoAllocation also logs what nats.go allocates for the header, before a watch sees it.
+func TestAnIDCostsTheDecoderNoAllocation(t *testing.T) {
+	const id = "Nats-Msg-Id: 0123456789012345678901\r\n"
+	const condition = headerExpectedSeq + ": 7\r\n"
+	for _, lines := range []string{id, condition, condition + id} {
+		block := []byte("NATS/1.0\r\n" + lines + "\r\n")
+		var h nats.Header
+		theirs := testing.AllocsPerRun(100, func() { h, _ = nats.DecodeHeadersMsg(block) })
+		t.Logf("%q: %v allocations in nats.go", lines, theirs)
+		b, u := new(Bucket), new(kv.Update)
+		got := testing.AllocsPerRun(100, func() {
+			b.noteMarker(h)
+			b.applyHeaders(u, h, statedSize(h, block))
+		})
+		if got != 0 {
+			t.Errorf("%q: got %v allocations, want 0", lines, got)
+		}
+	}
+}

@@ -153,7 +153,10 @@ func (b *Bucket) matches(info *jetstream.StreamInfo, want Settings, mirror *jets
 }
 
 func (b *Bucket) planMirror(ctx context.Context, want Settings, mirror *jetstream.StreamSource) (*config, error) {
-	_, origin, err := b.origin(ctx, mirror)
+	source, origin, err := b.origin(ctx, mirror)
+	if err == nil {
+		err = b.admitMirror(ctx, source, origin)
+	}
 	if err != nil {
 		return nil, err
 	}

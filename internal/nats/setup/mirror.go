@@ -83,6 +83,7 @@ func (b *Bucket) checkMirror(ctx context.Context, r *Report, info *jetstream.Str
 	}
 	origin, theirs, err := b.origin(ctx, c.Mirror)
 	if err == nil {
+		r.add(b.oldMirrorFindings(ctx, origin, info, theirs)...)
 		r.add(b.checkCopy(ctx, origin, info, theirs, want)...)
 		root, _, err = origin.root(ctx, &theirs.Config)
 	}

@@ -92,3 +92,14 @@ func TestOtherLog(t *testing.T) {
 		}
 	}
 }
+
+func TestMirrorsOfAReplicatedOrigin(t *testing.T) {
+	js, _ := jetstream.New(new(nats.Conn))
+	origin := &jetstream.StreamInfo{Config: config{Replicas: 3, Metadata: map[string]string{"_nats.ver": "2.11.0"}}}
+	for version, want := range map[string]bool{"2.10.27": true, "2.11.0": false} {
+		got, err := Of(js, "edge").misreadWrites(t.Context(), origin, version)
+		if err != nil || strings.Contains(got, "markers") != want {
+			t.Errorf("a mirror on %s skips %q, with error %v; want markers: %v", version, got, err, want)
+		}
+	}
+}

@@ -97,6 +97,9 @@ func (a *applying) describeChange(c *plan.Change) applyChange {
 	if c.Row >= 0 {
 		shown.Source = a.in.request.Rows[c.Row].Source
 	}
+	if c.Kind == plan.Delete && kv.WritableKey(c.Key) != nil {
+		shown.Note = "an invalid key, which no undo brings back"
+	}
 	if c.Kind == plan.Add || c.Kind == plan.Delete {
 		return shown
 	}

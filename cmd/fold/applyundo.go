@@ -22,6 +22,7 @@ import (
 	"github.com/typedfold/fold/internal/cli/tables"
 	"github.com/typedfold/fold/internal/fold/plan"
 	"github.com/typedfold/fold/internal/row/secret"
+	"github.com/typedfold/fold/runtime/kv"
 )
 
 // undoFile is what an undo file holds besides the changes of this run.
@@ -177,7 +178,8 @@ func (a *applying) undoRows(u *undoFile, states []plan.State) iter.Seq[rowtext.R
 		}
 		for i := range a.plan.Changes {
 			c := &a.plan.Changes[i]
-			if saved[c.Key] || c.Kind == plan.Renew || !slices.Contains(states, c.State) {
+			isWritable := kv.WritableKey(c.Key) == nil // otherwise its put would fail the whole undo
+			if saved[c.Key] || !isWritable || c.Kind == plan.Renew || !slices.Contains(states, c.State) {
 				continue
 			}
 			if !yield(undoRow(a.in.tables[c.Table.Schema], c)) {

@@ -2,7 +2,9 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -42,7 +44,7 @@ func (w *deleteCommand) delete(ctx context.Context, args []string) (err error) {
 	case !w.table.Schema.Accepts(w.key) && !w.all.Malformed(w.table, w.key):
 		return cli.Usage("its keys are "+w.table.Schema.Key(), "%q is not a key of table %s", w.key, w.table.Name)
 	}
-	return w.write(ctx, w.key, func(old *kv.Update) (*kv.BatchOp, string, error) {
+	err = w.write(ctx, w.key, func(old *kv.Update) (*kv.BatchOp, string, error) {
 		if old == nil && w.ignoreNotFound {
 			cli.WarnOfNoMatch(w.Stderr, args)
 		}
@@ -62,6 +64,9 @@ func (w *deleteCommand) delete(ctx context.Context, args []string) (err error) {
 		case w.conditional():
 			op.At = old.Version
 		}
+		if kv.ValidKey(w.key) != nil { // only a delete at a revision takes such a key
+			op.At = w.read
+		}
 		if old == nil && w.wait { // the nodes would confirm the delete of a mistyped key too
 			fmt.Fprintf(w.Stderr, "fold: warning: the bucket has no row %s; unless it was deleted before, check its key\n", cli.Cell(w.label(w.key)))
 		}
@@ -70,4 +75,18 @@ func (w *deleteCommand) delete(ctx context.Context, args []string) (err error) {
 		}
 		return op, "deleted", nil
 	})
+	return w.explainInvalidKey(err)
+}
+
+// explainInvalidKey adds a hint to the error for an invalid key that the bucket lacks, or that can't be read because it
+// has a wildcard or is not UTF-8. The server stores a plain delete marker under the very subject, also with a wildcard.
+func (w *deleteCommand) explainInvalidKey(err error) error {
+	isSubject := !kv.Reserved(w.key) && !strings.ContainsAny(w.key, " \t\r\n")
+	if !errors.Is(err, kv.ErrInvalidKey) || kv.ValidKey(w.key) == nil || !isSubject {
+		return err
+	}
+	subject := "'$KV." + w.bucketOf(w.table) + "." + strings.ReplaceAll(w.key, "'", `'\''`) + "'"
+	hint := "check the key; if nodes do reject this very key, run on the bucket's own servers: " +
+		"nats pub " + subject + " '' -H KV-Operation:DEL"
+	return &cli.Error{Code: codeOf(err), Err: err, Advice: hint}
 }

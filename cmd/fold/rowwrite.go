@@ -31,6 +31,7 @@ type writeCommand struct {
 	ifRevision  uint64
 	given       func(flag string) bool
 	result      rowResult
+	read        kv.Version // of the key's last message, as current has read it
 }
 
 // rowResult is the result of put, edit and delete.
@@ -78,6 +79,7 @@ func (w *writeCommand) current(ctx context.Context, b *natskv.Bucket, key string
 		return nil, err
 	}
 	entry, err := bucket.CurrentEntry(ctx, origin, key)
+	w.read = entry.Version
 	switch {
 	case err != nil:
 		return nil, err

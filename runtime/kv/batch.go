@@ -81,8 +81,17 @@ func (b Batch) Validate() error {
 	return nil
 }
 
+// ValidateKey returns a *KeyError unless the operation may write its key. A delete at a revision needs only a
+// [RemovableKey], since it is stored only if the bucket has that key. Any other operation needs a [WritableKey].
+func (o *BatchOp) ValidateKey() error {
+	if o.Kind == BatchDelete && o.At.Seq() != 0 {
+		return RemovableKey(o.Key)
+	}
+	return WritableKey(o.Key)
+}
+
 func (o *BatchOp) validate() error {
-	if err := WritableKey(o.Key); err != nil {
+	if err := o.ValidateKey(); err != nil {
 		return err
 	}
 	if o.Put.Fence != 0 {

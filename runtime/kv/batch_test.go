@@ -54,3 +54,22 @@ func TestBatchErrorsMatchWhatTheyAre(t *testing.T) {
 		t.Error(e)
 	}
 }
+
+func TestOnlyADeleteAtARevisionTakesAForeignKey(t *testing.T) {
+	for key, removable := range map[string]bool{
+		"a:1": true, "é": true, "a*": true, "a.>b": true,
+		"": false, "a..:": false, "*": false, "a.*.b": false, "a.>": false, "a b": false, "a\t": false, "a\r\n": false,
+		"_fold.a": false, "_fold.a:1": false,
+	} {
+		for _, op := range []BatchOp{
+			{Kind: BatchDelete, At: Revision(1)}, {Kind: BatchDelete},
+			{Kind: BatchUpdate, At: Revision(1)}, {Kind: BatchPut},
+		} {
+			op.Key = key
+			want := removable && op.Kind == BatchDelete && op.At == Revision(1)
+			if err := (Batch{Ops: []BatchOp{op}}).Validate(); (err == nil) != want {
+				t.Errorf("%+v: got %v, want valid: %v", op, err, want)
+			}
+		}
+	}
+}

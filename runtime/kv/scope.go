@@ -167,6 +167,21 @@ func WritableKey(key string) error {
 	return nil
 }
 
+// RemovableKey is like WritableKey, but also accepts the other characters of a NATS subject, with which another client
+// may have stored a key. It rejects a key with a wildcard token, since the server would apply a read, a condition or a
+// purge of it to other keys.
+func RemovableKey(key string) error {
+	if Reserved(key) {
+		return WritableKey(key)
+	}
+	for token := range strings.SplitSeq(key, ".") {
+		if token == "" || token == "*" || token == ">" || strings.ContainsAny(token, " \t\r\n") {
+			return ValidKey(key)
+		}
+	}
+	return nil
+}
+
 func runeAt(s string, i int) rune {
 	r, _ := utf8.DecodeRuneInString(s[i:])
 	return r

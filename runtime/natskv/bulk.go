@@ -118,7 +118,7 @@ func (l bulkLog) admit(ctx context.Context, ops []kv.BatchOp) (*Bucket, error) {
 	}
 	b, err := l.b.writeTarget(ctx)
 	for i := 0; i < len(ops) && err == nil; i++ {
-		if err = kv.WritableKey(ops[i].Key); err == nil {
+		if err = ops[i].ValidateKey(); err == nil {
 			err = b.checkWrite(ctx, ops[i].Key, ops[i].Put)
 		}
 	}

@@ -22,7 +22,7 @@ const followTries = 3
 func (b *Bucket) writeFencedCAS(ctx context.Context, name string, op kv.BatchOp, fence uint64) (kv.Version, error) {
 	bounded, cancel := b.deadline(ctx)
 	defer cancel()
-	b, err := b.admit(bounded, op.Key, op.Put)
+	b, err := b.admit(bounded, &op)
 	if err != nil {
 		return kv.Version{}, fmt.Errorf("%s: %w", name, err)
 	}

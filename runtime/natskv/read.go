@@ -24,7 +24,7 @@ func (b *Bucket) Get(ctx context.Context, key string) (kv.Entry, error) {
 }
 
 // Entry reads the key's last message from the leader, even if it is a tombstone. It returns kv.ErrKeyNotFound if there
-// is none.
+// is none. An invalid key is read only if it is a [kv.RemovableKey] that another client has stored.
 func (b *Bucket) Entry(ctx context.Context, key string) (kv.Entry, error) {
 	e, found, err := b.entry(ctx, key)
 	if err != nil {
@@ -38,8 +38,9 @@ func (b *Bucket) Entry(ctx context.Context, key string) (kv.Entry, error) {
 
 // entry never reads with direct get, which any replica answers.
 func (b *Bucket) entry(ctx context.Context, key string) (e kv.Entry, found bool, err error) {
-	if err := kv.ValidKey(key); err != nil {
-		return kv.Entry{}, false, err
+	invalid := kv.ValidKey(key)
+	if invalid != nil && kv.RemovableKey(key) != nil {
+		return kv.Entry{}, false, invalid
 	}
 	if err := b.ready(ctx); err != nil {
 		return kv.Entry{}, false, err
@@ -48,8 +49,8 @@ func (b *Bucket) entry(ctx context.Context, key string) (e kv.Entry, found bool,
 	if err != nil {
 		return kv.Entry{}, false, fmt.Errorf("%q: %w", key, asBucketError(b.name, err))
 	}
-	if !found {
-		return kv.Entry{}, false, nil
+	if !found || invalid != nil && msg.Subject != b.prefix+key { // the request's JSON alters invalid UTF-8
+		return kv.Entry{}, false, invalid
 	}
 	e.Update, err = b.decodeStored(msg)
 	if err != nil {

@@ -165,7 +165,7 @@ func (t trimmer) Mark(ctx context.Context, key string) error {
 	ctx, cancel := t.b.deadline(ctx)
 	defer cancel()
 	op, header := deleteHeader(false)
-	b, err := t.b.admit(ctx, key, kv.PutOptions{})
+	b, err := t.b.admit(ctx, &kv.BatchOp{Key: key})
 	if err != nil {
 		return fmt.Errorf("%s: %w", op, err)
 	}

@@ -100,7 +100,7 @@ func (b *Bucket) write(ctx context.Context, name string, op kv.BatchOp) (kv.Vers
 	}
 	ctx, cancel := b.deadline(ctx)
 	defer cancel()
-	b, err = b.admit(ctx, op.Key, op.Put)
+	b, err = b.admit(ctx, &op)
 	if err != nil {
 		return kv.Version{}, fmt.Errorf("%s: %w", name, err)
 	}
@@ -122,15 +122,15 @@ func (b *Bucket) prepareForRaces(ctx context.Context, op *kv.BatchOp) error {
 }
 
 // admit checks a single write before anything is sent, and returns the bucket to send it to.
-func (b *Bucket) admit(ctx context.Context, key string, o kv.PutOptions) (*Bucket, error) {
-	if err := kv.WritableKey(key); err != nil {
+func (b *Bucket) admit(ctx context.Context, op *kv.BatchOp) (*Bucket, error) {
+	if err := op.ValidateKey(); err != nil {
 		return nil, err
 	}
 	b, err := b.writeTarget(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return b, b.checkWrite(ctx, key, o)
+	return b, b.checkWrite(ctx, op.Key, op.Put)
 }
 
 // writeAt is write for an open bucket. It allows reserved keys.

@@ -187,9 +187,17 @@ func (c *comparison) note(key string, s Stored) {
 	}
 }
 
+// isPruned reports whether a prefix selects key. A key that the prefix's table does not accept may be another table's,
+// unless no table could write it.
 func (c *comparison) isPruned(key string, t *rowcodec.Table) bool {
 	return slices.ContainsFunc(c.Prune, func(p Prefix) bool {
-		return p.contains(key, t) && (p.Table == nil || p.Table.Schema.Accepts(key))
+		if !p.contains(key, t) {
+			return false
+		}
+		if kv.ValidKey(key) != nil {
+			return kv.RemovableKey(key) == nil
+		}
+		return p.Table == nil || p.Table.Schema.Accepts(key)
 	})
 }
 

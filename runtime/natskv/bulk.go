@@ -26,9 +26,7 @@ func (l bulkLog) Origin(ctx context.Context) (kv.Bucket, error) { return l.b.wri
 
 func (l bulkLog) MaxBatch() int { return l.b.cfg.MaxBatch }
 
-func (l bulkLog) MayHaveTwoLeaders() bool {
-	return l.b.api.reach.isReplicated() && !l.b.api.reach.unanimity().Holds()
-}
+func (l bulkLog) MayHaveTwoLeaders() bool { return l.b.api.reach.mayHaveTwoLeaders() }
 
 func (l bulkLog) IsDisconnect(err error) bool { return errors.Is(err, nats.ErrDisconnected) }
 
@@ -158,7 +156,7 @@ func (p *pipeline) publish(ctx context.Context, i int, subject string) error {
 	h := p.b.opHeader(op)
 	fenceCheck{}.set(p.b, h, op.At.Seq())
 	// A large import would fill the servers' memory with IDs, so they keep them only while a refusal needs one.
-	c := p.b.newCall("write", op.Key, messageSize(h, op.Value), bulkLog{p.b}.MayHaveTwoLeaders())
+	c := p.b.newCall("write", op.Key, messageSize(h, op.Value), p.b.api.reach.mayHaveTwoLeaders())
 	c.write.OwnKey, p.calls[i] = true, c
 	c.step(nil)
 	h = c.identify(h)

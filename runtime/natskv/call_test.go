@@ -83,3 +83,16 @@ func TestAReplicaThatHasJustAnsweredIsNotSilent(t *testing.T) {
 		}
 	})
 }
+
+func TestAPlainPutHasAnIDOnlyWhileAReplicaIsSilent(t *testing.T) {
+	for followers, want := range map[string]bool{bothFollow: false, oneKilled: true} {
+		natstest.Virtual(t, func(t *testing.T) {
+			ctx, s := testkit.Context(t), newSplit(t, newRig(t, natskv.BucketConfig{}), followers)
+			v := testkit.Value(s.writer.Put(ctx, "k", []byte("1"), kv.PutOptions{}))
+			msg := testkit.Value(testkit.Value(s.js.Stream(ctx, "KV_b")).GetMsg(ctx, v.Seq()))
+			if got := len(msg.Header) > 0; got != want {
+				t.Errorf("with the followers %s the row has the headers %v, want an ID: %v", followers, msg.Header, want)
+			}
+		})
+	}
+}

@@ -223,6 +223,9 @@ func (r *reach) tenure() bucket.Tenure {
 	return r.leading
 }
 
+// mayHaveTwoLeaders reports whether a replica was silent at the last report.
+func (r *reach) mayHaveTwoLeaders() bool { return r.isReplicated() && !r.unanimity().Holds() }
+
 func (r *reach) unanimity() bucket.Unanimity {
 	r.mu.Lock()
 	defer r.mu.Unlock()

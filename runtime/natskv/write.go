@@ -107,7 +107,11 @@ func (b *Bucket) write(ctx context.Context, name string, op kv.BatchOp) (kv.Vers
 	if err := b.prepareForRaces(ctx, &op); err != nil {
 		return kv.Version{}, fmt.Errorf("%s: nothing stored: %w", name, err)
 	}
-	return b.writeAt(ctx, name, op.Key, op.Value, b.opHeader(&op), preconditionOf(&op), fence)
+	// A header makes a row larger and slower to load. A message without a condition is hardly ever refused, so it gets
+	// an ID only while a replica is silent.
+	deduplicate := fence != 0 || isConditional(&op) || b.api.reach.mayHaveTwoLeaders()
+	s := &singleWrite{b: b, value: op.Value, header: b.opHeader(&op), decide: preconditionOf(&op), fence: fence}
+	return b.writeAs(ctx, b.newCall(name, op.Key, messageSize(s.header, s.value), deduplicate), s)
 }
 
 // prepareForRaces learns who leads the stream before a conditional write to a server that can't deduplicate. There a
@@ -135,8 +139,8 @@ func (b *Bucket) admit(ctx context.Context, op *kv.BatchOp) (*Bucket, error) {
 
 // writeAt is write for an open bucket. It allows reserved keys.
 func (b *Bucket) writeAt(ctx context.Context, op, key string, value []byte, h nats.Header, decide precondition, fence uint64) (kv.Version, error) {
-	return b.writeAs(ctx, b.newCall(op, key, messageSize(h, value), true),
-		&singleWrite{b: b, value: value, header: h, decide: decide, fence: fence})
+	s := &singleWrite{b: b, value: value, header: h, decide: decide, fence: fence}
+	return b.writeAs(ctx, b.newCall(op, key, messageSize(h, value), true), s)
 }
 
 // singleWrite is a write of one message.

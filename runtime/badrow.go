@@ -111,7 +111,7 @@ func (b *Builder) runLoad(ctx context.Context, t *table, timer *follower.CallTim
 
 // callLoad calls the Load hook with the table's rows in g.
 func (t *table) callLoad(ctx context.Context, g store.Getter, timer *follower.CallTimer) error {
-	rows := (&view{t, g}).all(ctx)
+	rows := (&view{t: t, snap: g}).all(ctx)
 	rows.leftAt = new(atomic.Pointer[string])
 	timer.Start(follower.CallHook)
 	timer.SetTable(t.Name)

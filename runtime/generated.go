@@ -385,7 +385,7 @@ func (b *Binder) view(d *desc) *view {
 	case b.snap.of != b.b.running.Load():
 		return v.at(foreignSnapshot{})
 	}
-	return v.at(b.snap.s)
+	return v.atSnapshot(b.snap)
 }
 
 // foreignSnapshot fails each read. A snapshot of another fold would report that rows are absent.

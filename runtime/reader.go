@@ -15,10 +15,14 @@ import (
 type view struct {
 	t    *table
 	snap store.Getter // nil for the live store
+	logs *rowLogs     // of snap, if a caller gets its revisions; nil for those of the fold
 }
 
 //go:noinline
-func (v *view) at(snap store.Getter) *view { return &view{v.t, snap} }
+func (v *view) at(snap store.Getter) *view { return &view{t: v.t, snap: snap} }
+
+//go:noinline
+func (v *view) atSnapshot(s *Snapshot) *view { return &view{v.t, s.s, &s.logs} }
 
 func (v *view) getter() (store.Getter, error) {
 	if v.snap != nil {
@@ -46,6 +50,7 @@ type reader struct {
 	seq   uint64
 	time  time.Time
 	stale *Rejection
+	from  rowLogs // taken before the read
 
 	keysOnly bool          // values are not decoded
 	dst      proto.Message // if not nil, values are decoded into it
@@ -58,7 +63,7 @@ func (v *view) reader() *reader {
 	if !ok {
 		r = &reader{key: v.t.newKey(), storeKey: make([]byte, 0, 128)}
 	}
-	r.view = v
+	r.view, r.from = v, v.rowLogs()
 	return r
 }
 

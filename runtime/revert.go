@@ -173,17 +173,19 @@ func (v *view) log(ctx context.Context, p rawPrefix, since time.Time, yield func
 }
 
 func (v *view) revert(ctx context.Context, p rawPrefix, o RevertOptions, add func(list int, k anyKey)) (first, last Seq, err error) {
+	log := markOf(v.rowLogs().oldest)
+	checkLog := func() error { return v.t.feed.fold.Load().checkLog(log) }
 	plan, err := v.planRevert(ctx, p, o)
+	if err == nil {
+		err = checkLog() // the journal can't detect a rewound bucket that has grown again
+	}
 	if err != nil {
 		return 0, 0, fmt.Errorf("revert table %s: %w", v.t.Name, err)
 	}
 	refused := v.t.leaveOutUnusable(plan)
 	r, fence := v.t.journal, newFencing(o.FencingToken)
 	if !o.DryRun {
-		fenced := func(ctx context.Context, send func(context.Context, uint64) error) error {
-			return fence.write(ctx, r.bucket, send)
-		}
-		err = plan.Write(ctx, r.bucket, fenced, func(int) {})
+		err = plan.Write(ctx, r.bucket, checkedFirst(fence.on(r.bucket), checkLog), func(int) {})
 	}
 	k := v.t.newKey()
 	for _, s := range plan.Steps {

@@ -119,7 +119,7 @@ func (t *table) scrubLoad(ctx context.Context, g store.Getter, failure error) er
 		return failure
 	}
 	var rows []proto.Message
-	for r, err := range (&view{t, g}).all(context.WithoutCancel(ctx)).each {
+	for r, err := range (&view{t: t, snap: g}).all(context.WithoutCancel(ctx)).each {
 		if err != nil { // the hook got no further either
 			break
 		}

@@ -13,17 +13,19 @@ import (
 
 // Snapshot is a read view of all tables at one cursor. It must be closed before the fold.
 type Snapshot struct {
-	s  store.Snapshot
-	of *Fold
+	s    store.Snapshot
+	of   *Fold
+	logs rowLogs
 }
 
 // Snapshot returns a view of the current state.
 func (f *Fold) Snapshot() (*Snapshot, error) {
+	logs := f.rowLogs()
 	s, err := f.snapshot()
 	if err != nil {
 		return nil, fmt.Errorf("snapshot: %w", err)
 	}
-	return &Snapshot{s: s, of: f}, nil
+	return &Snapshot{s: s, of: f, logs: logs}, nil
 }
 
 func (f *Fold) snapshot() (store.Snapshot, error) {

@@ -16,7 +16,7 @@ type Table[K Key, V proto.Message] struct{ v *view }
 //
 //go:noinline
 func (t *Table[K, V]) At(s *Snapshot) *Table[K, V] {
-	return &Table[K, V]{t.v.at(s.s)}
+	return &Table[K, V]{t.v.atSnapshot(s)}
 }
 
 // Get returns the row at k as a new message, or false if there is none.
@@ -162,7 +162,7 @@ func (t *Table[K, V]) Watch(ctx context.Context, prefixes []Prefix[K], opts ...W
 func rowOf[K Key, V proto.Message](r *reader) (row Row[K, V]) {
 	row.Key = *r.key.(*K)
 	row.Value, _ = r.value.(V)
-	row.Rev.key, row.Rev.seq, row.Time, row.Stale = row.Key, r.seq, r.time, r.stale
+	row.Rev.key, row.Rev.revision, row.Time, row.Stale = row.Key, r.from.revisionOf(r.seq), r.time, r.stale
 	return row
 }
 

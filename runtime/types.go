@@ -88,13 +88,14 @@ type Seq uint64
 func (s Seq) Seq() uint64 { return uint64(s) }
 
 // Rev is the revision of one key, as a conditional Update or Delete takes it. The zero value is no revision.
+// One that a fold has returned is refused once that fold knows that the bucket was re-created or restored since.
 type Rev[K Key] struct {
 	key K
-	seq uint64
+	revision
 }
 
-// NewRev returns the revision of key at a stream sequence.
-func NewRev[K Key](key K, seq uint64) Rev[K] { return Rev[K]{key: key, seq: seq} }
+// NewRev returns the revision of key at a stream sequence. A writer takes it for one of its fold's present rows.
+func NewRev[K Key](key K, seq uint64) Rev[K] { return Rev[K]{key, revision{seq: seq}} }
 
 // Key returns the key that the revision belongs to.
 func (r Rev[K]) Key() K { return r.key }

@@ -114,6 +114,7 @@ func (w *tableWatch) subscribe(sub *subscription) (after uint64) {
 
 // yieldInitial yields the rows of a snapshot and returns its revision, or false if the watch has ended.
 func (w *tableWatch) yieldInitial(ctx context.Context, sub *subscription, yield func(*rawEvent, error) bool) (uint64, bool) {
+	logs := w.rowLogs()
 	snap, err := w.t.store.Snapshot()
 	if err != nil {
 		yield(&rawEvent{}, sub.cause(err))
@@ -131,7 +132,7 @@ func (w *tableWatch) yieldInitial(ctx context.Context, sub *subscription, yield 
 	for _, p := range prefixes {
 		for r, err := range w.at(snap).list(ctx, rawPrefix{text: p}, nil).each {
 			sub.steps.Add(1)
-			ev.key, ev.value, ev.seq, ev.time = r.key, r.value, r.seq, r.time
+			ev.key, ev.value, ev.revision, ev.time = r.key, r.value, logs.revisionOf(r.seq), r.time
 			if !yield(&ev, sub.cause(err)) || err != nil {
 				return 0, false
 			}
@@ -164,7 +165,7 @@ func (w *tableWatch) yieldFeed(ctx context.Context, sub *subscription, after uin
 				return
 			}
 			ev = newRawEvent(&it.u, it.u.Op, k, m)
-			ev.hydrating = it.hydrating
+			ev.hydrating, ev.log = it.hydrating, it.log
 			if sub.old && it.old != nil {
 				ev.old = it.old
 			}
@@ -215,6 +216,7 @@ type feed struct {
 type feedItem struct {
 	u         kv.Update // with the op of the event
 	old       *oldRow
+	log       logMark
 	hydrating bool
 }
 
@@ -313,7 +315,7 @@ func (f *feed) publish(updates []kv.Update, events []rowEvent, hydrating bool) {
 		if items == nil {
 			items = make([]*feedItem, len(events))
 		}
-		s.push(updates, events, items, hydrating)
+		s.push(updates, events, items, f.updateLog(), hydrating)
 	}
 }
 
@@ -328,7 +330,7 @@ func (s *subscription) pushKeys(updates []kv.Update, events []rowEvent) {
 }
 
 // push queues the events that the watcher wants. items has the item of each event that another watcher has queued.
-func (s *subscription) push(updates []kv.Update, events []rowEvent, items []*feedItem, hydrating bool) {
+func (s *subscription) push(updates []kv.Update, events []rowEvent, items []*feedItem, log logMark, hydrating bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.ended {
@@ -345,7 +347,7 @@ func (s *subscription) push(updates []kv.Update, events []rowEvent, items []*fee
 			break
 		}
 		if items[i] == nil {
-			items[i] = &feedItem{u: *u, old: e.old, hydrating: hydrating}
+			items[i] = &feedItem{u: *u, old: e.old, log: log, hydrating: hydrating}
 			items[i].u.Op = e.op
 		}
 		s.queue = append(s.queue, queuedItem{items[i], s.rewound})

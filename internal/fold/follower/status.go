@@ -4,6 +4,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/typedfold/fold/internal/bucket"
@@ -74,18 +75,14 @@ type Status struct {
 	denied *error
 	// logChanged means that Cursor is a revision of a log that was replaced or rewound. It lasts until a watch opens.
 	logChanged bool
+	// adopting lasts from the end of a repair that has adopted a log until a watch opens.
+	adopting bool
+	logs     Logs
 
 	// updates counts the committed updates, and epoch is that of settle.Position.
 	updates, epoch uint64
 	// See consistency.
 	consistent, repaired bool
-}
-
-// noteLogChange sets logChanged if err reports a replaced or rewound log.
-func (s *Status) noteLogChange(err error) {
-	if errors.Is(err, kv.ErrLogReplaced) || errors.Is(err, kv.ErrLogRewound) {
-		s.logChanged = true
-	}
 }
 
 // noteFailover updates FailoverAt for a watch that has ended, or has not opened. A new watch that fails before it has caught up does
@@ -106,6 +103,8 @@ type published struct {
 	start    starter
 	advanced chan struct{} // closed when a wait may be over; nil while nobody waits
 	tasks    *task.Group   // may be nil
+
+	logs atomic.Pointer[Logs] // not guarded by mu
 }
 
 // Status returns the latest status. It does not wait for the loop.
@@ -156,6 +155,7 @@ func (f *Follower) updateStatus() {
 
 // publishDraft publishes the draft, whose own settled revision disregards late gaps.
 func (f *Follower) publishDraft() {
+	f.publishLogs()
 	s := f.draft
 	if f.m != nil { // nil if the store could not be read
 		s.Settled = f.m.Doubts().LimitSettled(s.Settled)

@@ -1,0 +1,239 @@
+package foldtest_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/typedfold/fold"
+	"github.com/typedfold/fold/internal/testkit"
+	spelledv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/spelled/v1"
+	spelled "github.com/typedfold/fold/internal/testkit/foldtest/gen/spelled/v1/spelledv1fold"
+	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/kv/kvtest"
+)
+
+// The sleeps in this file are in synctest bubbles.
+
+// changedWorld has a bucket that gives the revision of the shop's row to another value.
+type changedWorld struct {
+	*keyWorld
+	want error // ErrLogReplaced or ErrLogRewound
+	old  spelled.SiteRev
+	key  string // that has the revision old
+}
+
+func adopts(c *fold.Config) { c.Repair.AdoptNewLog = true }
+
+func withChangedWorlds(t *testing.T, test func(*testing.T, *changedWorld), opts ...fold.Option) {
+	for _, want := range []error{runtime.ErrLogReplaced, runtime.ErrLogRewound} {
+		t.Run(want.Error(), func(t *testing.T) {
+			withKeyWorld(t, func(t *testing.T, k *keyWorld) {
+				w := &changedWorld{keyWorld: k, want: want}
+				testkit.Value(w.Tables.Site.Put(w.ctx, siteAt(shopKey, "first")))
+				time.Sleep(time.Second)
+				w.old = testkit.Value(w.Tables.Site.Put(w.ctx, siteAt(shopKey, "old")))
+				w.key = w.old.KeyString()
+				test(t, w)
+			}, opts...)
+		})
+	}
+}
+
+// change replaces or rewinds the bucket, fills it up to the old revision, and lets the node react.
+func (w *changedWorld) change(faults ...kvtest.Fault) {
+	w.bucket.Inject(kvtest.Fault{At: kvtest.PointOpen, Delay: time.Second})
+	w.bucket.Inject(faults...)
+	if w.want == runtime.ErrLogReplaced {
+		w.bucket.Recreate()
+	} else {
+		w.bucket.Rewind(w.old.Seq() - 1)
+	}
+	value := string(testkit.Value(proto.Marshal(siteAt(shopKey, "new"))))
+	for w.bucket.Bounds().Last < w.old.Seq() {
+		w.bucket.Set(w.key, value)
+	}
+	time.Sleep(5 * time.Second)
+}
+
+func (w *changedWorld) read() spelled.SiteRev {
+	row, _, err := w.Tables.Site.GetRow(w.ctx, shopKey)
+	testkit.Must(w.t, err)
+	return row.Rev
+}
+
+func (w *changedWorld) update(at spelled.SiteRev) error {
+	_, err := w.Tables.Site.Update(w.ctx, siteAt(shopKey, "mine"), at)
+	return err
+}
+
+func (w *changedWorld) plan() *runtime.Plan[spelled.SiteKey, *spelledv1.Site] {
+	return testkit.Value(w.Tables.Site.Plan(w.ctx, []*spelledv1.Site{siteAt(shopKey, "planned")}))
+}
+
+// writesAt prepares each kind of write at a revision.
+func (w *changedWorld) writesAt(at spelled.SiteRev) map[string]func() error {
+	sites := w.Tables.Site
+	batch := func(fill func(*runtime.Batch)) func() error {
+		b := w.NewBatch()
+		fill(b)
+		return func() error { return b.Commit(w.ctx) }
+	}
+	mine := siteAt(shopKey, "mine")
+	return map[string]func() error{
+		"Update":          func() error { return w.update(at) },
+		"Delete":          func() error { return sites.Delete(w.ctx, shopKey, fold.At(at)) },
+		"UpdateIn":        batch(func(b *runtime.Batch) { sites.UpdateIn(b, mine, at) }),
+		"DeleteIn":        batch(func(b *runtime.Batch) { sites.DeleteIn(b, shopKey, fold.At(at)) }),
+		"Match":           batch(func(b *runtime.Batch) { b.Match(at); sites.PutIn(b, mine) }),
+		"Match of number": batch(func(b *runtime.Batch) { sites.PutIn(b, mine); b.Match(runtime.Seq(at.Seq())) }),
+	}
+}
+
+func (w *changedWorld) wantRefused(what string, err error) {
+	w.t.Helper()
+	repeated := errors.Is(err, fold.ErrConflict) || errors.Is(err, fold.ErrNotWritten)
+	if !errors.Is(err, w.want) || repeated || fold.Hint(err) == "" {
+		w.t.Errorf("%s: got %v, want only %v, with a hint", what, err, w.want)
+	}
+	if last := w.bucket.Bounds().Last; last != w.old.Seq() {
+		w.t.Fatalf("%s: the bucket is at revision %d, want %d", what, last, w.old.Seq())
+	}
+}
+
+func (w *changedWorld) wantStored(what string, err error) {
+	w.t.Helper()
+	if err != nil && !errors.As(err, new(*fold.WrittenError)) {
+		w.t.Fatalf("%s: got %v, want a stored write", what, err)
+	}
+}
+
+func TestOldRevisionsAreRefused(t *testing.T) {
+	for name, c := range map[string]struct {
+		adopts bool
+		faults []kvtest.Fault
+		reads  string
+	}{
+		"stopped":  {reads: "old"},
+		"adopting": {true, []kvtest.Fault{{At: kvtest.PointList, Delay: 20 * time.Second}}, "old"},
+		"loading":  {true, []kvtest.Fault{{At: kvtest.PointNext, Delay: 20 * time.Second}}, "old"},
+		"adopted":  {adopts: true, reads: "new"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withChangedWorlds(t, func(t *testing.T, w *changedWorld) {
+				prepared, plan, read := w.writesAt(w.read()), w.plan(), w.read()
+				w.change(c.faults...)
+				if row, _, err := w.Tables.Site.Get(w.ctx, shopKey); row.GetService() != c.reads {
+					t.Fatalf("the node reads %v, %v, want %q", row, err, c.reads)
+				}
+				for verb, write := range prepared {
+					w.wantRefused(verb+", prepared before", write())
+				}
+				w.wantRefused("the revision of a write", w.update(w.old))
+				_, err := plan.Apply(w.ctx)
+				w.wantRefused("Apply", err)
+				w.wantRefused("Match, prepared afterwards", w.writesAt(read)["Match"]())
+				if c.reads == "new" {
+					return
+				}
+				for _, at := range []spelled.SiteRev{w.read(), fold.NewRev(shopKey, read.Seq())} {
+					for verb, write := range w.writesAt(at) {
+						w.wantRefused(verb, write())
+					}
+				}
+				if read = w.read(); c.adopts {
+					testkit.Must(t, w.WaitApplied(w.ctx, read))
+					w.wantRefused("a row that was read during the adoption", w.update(read))
+				}
+			}, func(o *fold.Config) { o.Repair.AdoptNewLog = c.adopts })
+		})
+	}
+}
+
+func TestStoppedNodeWritesAtNewRevisions(t *testing.T) {
+	withChangedWorlds(t, func(t *testing.T, w *changedWorld) {
+		w.change()
+		rev, err := w.Tables.Site.Mutate(w.ctx, shopKey, func(s *spelledv1.Site, _ bool) (*spelledv1.Site, error) {
+			return s, nil
+		})
+		w.wantStored("Mutate", err)
+		w.wantStored("Update after Mutate", w.update(rev))
+		_, err = w.plan().Apply(w.ctx)
+		w.wantStored("Apply", err)
+	})
+}
+
+func TestAdoptingNodeWritesAtNewRevisions(t *testing.T) {
+	withChangedWorlds(t, func(t *testing.T, w *changedWorld) {
+		events := make(chan spelled.SiteRev, 100)
+		ctx, cancel := context.WithCancel(w.ctx)
+		defer cancel()
+		go func() {
+			for e := range w.Tables.Site.Watch(ctx, nil) {
+				events <- e.Rev
+			}
+		}()
+		before := testkit.Value(w.Snapshot())
+		defer before.Close()
+		time.Sleep(time.Second)
+		w.change()
+
+		row, _, err := w.Tables.Site.At(before).GetRow(w.ctx, shopKey)
+		testkit.Must(t, err)
+		w.wantRefused("a row of an earlier snapshot", w.update(row.Rev))
+		testkit.Must(t, w.update(<-events))
+		testkit.Must(t, w.update(w.read()))
+		testkit.Must(t, w.update(fold.NewRev(shopKey, w.read().Seq())))
+		for verb := range w.writesAt(w.old) {
+			rev := testkit.Value(w.Tables.Site.Put(w.ctx, siteAt(shopKey, verb)))
+			w.wantStored(verb, w.writesAt(rev)[verb]())
+		}
+		testkit.Value(w.plan().Apply(w.ctx))
+	}, adopts)
+}
+
+func TestMutateReadsTheNewLog(t *testing.T) {
+	withChangedWorlds(t, func(t *testing.T, w *changedWorld) {
+		_, err := w.Tables.Site.Mutate(w.ctx, shopKey, func(s *spelledv1.Site, _ bool) (*spelledv1.Site, error) {
+			if s.Service == "old" {
+				w.change()
+			}
+			s.Service += "er"
+			return s, nil
+		})
+		row, _, _ := w.Tables.Site.Get(w.ctx, shopKey)
+		if err != nil || row.GetService() != "newer" {
+			t.Errorf("got %v, %v, want the service newer", row, err)
+		}
+	}, adopts)
+}
+
+func TestRevertAfterTheLogChanged(t *testing.T) {
+	withChangedWorlds(t, func(t *testing.T, w *changedWorld) {
+		pages := w.Tables.Page // a table with an owner has no journal
+		for _, text := range []string{"first", "old"} {
+			rev := testkit.Value(pages.PutAt(w.ctx, spelled.PageKey{Host: "a.example"}, &spelledv1.Page{Text: text}))
+			w.old, w.key = fold.NewRev(shopKey, rev.Seq()), rev.KeyString()
+		}
+		w.change()
+		o := runtime.RevertOptions{ToRevision: runtime.Seq(w.old.Seq() - 1)}
+		_, err := pages.Revert(w.ctx, spelled.PageAll(), o)
+		if w.want == runtime.ErrLogReplaced { // the journal detects that
+			w.want = runtime.ErrNotCovered
+		}
+		w.wantRefused("Revert", err)
+	})
+}
+
+func TestMarksKeepRevisionsEqual(t *testing.T) {
+	withKeyWorld(t, func(t *testing.T, k *keyWorld) {
+		w := &changedWorld{keyWorld: k}
+		written := testkit.Value(w.Tables.Site.Put(w.ctx, siteAt(shopKey, "a")))
+		if parsed := fold.NewRev(shopKey, written.Seq()); w.read() != parsed || written != parsed {
+			t.Errorf("read %v and wrote %v, want %v", w.read(), written, parsed)
+		}
+	})
+}

@@ -71,6 +71,28 @@ func TestCallersShareTheProofOfTheirReads(t *testing.T) {
 	}
 }
 
+func TestACallerWithAnOlderReadGetsTheRowOfASharedProof(t *testing.T) {
+	natstest.Virtual(t, func(t *testing.T) {
+		ctx, s := testkit.Context(t), newSplit(t, newRig(t, natskv.BucketConfig{}), oneKilled)
+		s.put(t, "k", "old")
+		old := testkit.Value(s.writer.Entry(ctx, "k"))
+		s.put(t, "k", "new")
+		current := testkit.Value(s.writer.Entry(ctx, "k"))
+		slow := func() { time.Sleep(time.Millisecond) }
+		s.proxy.then(slices.Repeat([]answer{{subject: "_fold.check", before: slow, pass: true}}, 64)...)
+		var wg sync.WaitGroup
+		for _, read := range slices.Repeat([]kv.Entry{current, current, old}, 20) {
+			wg.Go(func() {
+				e, err := s.writer.ConfirmEntry(ctx, "k", read, bucket.Since(time.Now()))
+				if err != nil || e.Key != "k" || string(e.Value) != "new" {
+					t.Errorf("confirmed %q = %q (%v), want k = new", e.Key, e.Value, err)
+				}
+			})
+		}
+		wg.Wait()
+	})
+}
+
 func TestAReplicaThatHasJustAnsweredIsNotSilent(t *testing.T) {
 	natstest.Virtual(t, func(t *testing.T) {
 		s := newSplit(t, newRig(t, natskv.BucketConfig{}), bothFollow)

@@ -138,6 +138,11 @@ func (b *Bucket) extendTenure(ctx context.Context, marker uint64, sent time.Time
 
 // confirmKey returns a read of the key that was current at some moment during the call. read is an earlier one.
 func (b *Bucket) confirmKey(ctx context.Context, read keyRead) (_ keyRead, err error) {
+	if onlyRevision := read.msg.Seq != 0 && read.msg.Subject == ""; onlyRevision { // other callers need the message
+		if read, err = b.readKey(ctx, read.key); err != nil {
+			return read, err
+		}
+	}
 	var marker uint64 // any message after it was written during this call
 	for attempt := range writeAttempts {
 		if attempt > 0 {

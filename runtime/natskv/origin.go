@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/sys/backoff"
 )
@@ -22,6 +23,8 @@ const (
 	// originContact is how old a mirror's last contact may be, if it stands in for its origin. That sends a heartbeat
 	// every second. Together with bucket.SendWithin, it is less than bucket.FenceSettles.
 	originContact = 2500 * time.Millisecond
+	// originSettles is the time for the first messages after a cut to arrive.
+	originSettles = 500 * time.Millisecond
 	// originPoll is the pause between two looks at that contact.
 	originPoll = 100 * time.Millisecond
 )
@@ -67,24 +70,37 @@ func (b *Bucket) probe(ctx context.Context) error {
 
 // awaitOrigin waits until a mirror has copied all that its origin had at a time. It fails if the origin is silent.
 func (b *Bucket) awaitOrigin(ctx context.Context, since time.Time) error {
+	if s := b.settings.Load(); !b.cutOff.Load() && hasCaughtUp(s.Mirror, s.read, since) {
+		return nil
+	}
 	ctx, cancel := b.deadline(ctx)
 	defer cancel()
-	for {
+	// When its link is back, a mirror reports its old lag until the first message arrives. So the first contact after a
+	// cut does not count.
+	for mayBeFirst := b.cutOff.Load(); ; {
 		asked := time.Now()
 		info, err := b.readSettings(ctx)
-		if err != nil || info.Mirror == nil {
+		switch {
+		case err != nil || info.Mirror == nil:
 			return err
-		}
-		switch silence := info.Mirror.Active; {
-		case silence < 0 || silence > originContact:
+		case info.Mirror.Active < 0 || info.Mirror.Active > originContact:
+			b.cutOff.Store(true)
 			return &cutOffError{bucket: b.name}
-		case info.Mirror.Lag == 0 && !asked.Add(-silence).Before(since):
+		case mayBeFirst:
+			mayBeFirst, since = false, time.Now().Add(originSettles)
+		case hasCaughtUp(info.Mirror, asked, since):
+			b.cutOff.Store(false)
 			return nil
 		}
 		if err := backoff.Sleep(ctx, originPoll); err != nil {
 			return fmt.Errorf("bucket %q: wait for the mirror to catch up with its origin: %w", b.name, err)
 		}
 	}
+}
+
+// hasCaughtUp reports whether a mirror, as it was at one time, had heard since another that it lacks nothing.
+func hasCaughtUp(m *jetstream.StreamSourceInfo, at, since time.Time) bool {
+	return m != nil && m.Active >= 0 && m.Lag == 0 && !at.Add(-m.Active).Before(since)
 }
 
 // cutOffError means that a mirror can't reach its origin. It matches nats.ErrNoResponders.

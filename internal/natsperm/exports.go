@@ -9,8 +9,9 @@ import (
 
 var (
 	// prefixedKey and prefixedAPI split a subject into an API prefix and the part that an export names.
-	prefixedKey = regexp.MustCompile(`^(.+?\.)(\$(?:KV|O)\.[^.]+\.)`)
-	prefixedAPI = regexp.MustCompile(`^(.+?\.)(STREAM\.|CONSUMER\.|INFO$)`)
+	prefixedKey  = regexp.MustCompile(`^(.+?\.)(\$(?:KV|O)\.[^.]+\.)`)
+	prefixedAPI  = regexp.MustCompile(`^(.+?\.)(STREAM\.|CONSUMER\.|INFO$)`)
+	domainPrefix = regexp.MustCompile(`^\$JS\.([^.]+)\.API\.`)
 	// ownSubject matches what a client without an API prefix publishes to, and object the subjects of an object store.
 	ownSubject = regexp.MustCompile(`^(\$JS\.API|\$KV|_FOLD)\.`)
 	object     = regexp.MustCompile(`^\$O\.[^.]+\.`)
@@ -40,6 +41,10 @@ func isConsumerFilter(before string) bool { return consumerAPI.MatchString(befor
 
 // NoResponders returns nats.ErrNoResponders for a request on subject, with the export that may be missing.
 func NoResponders(subject string) error {
+	if m := domainPrefix.FindStringSubmatch(subject); m != nil {
+		return fmt.Errorf("%w; the link to the JetStream domain %q may be down; %s",
+			nats.ErrNoResponders, m[1], ExportFor(subject))
+	}
 	if export := ExportFor(subject); export != "" {
 		return fmt.Errorf("%w; %s", nats.ErrNoResponders, export)
 	}

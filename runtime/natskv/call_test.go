@@ -112,7 +112,7 @@ func TestAPlainPutHasAnIDOnlyWhileAReplicaIsSilent(t *testing.T) {
 			ctx, s := testkit.Context(t), newSplit(t, newRig(t, natskv.BucketConfig{}), followers)
 			v := testkit.Value(s.writer.Put(ctx, "k", []byte("1"), kv.PutOptions{}))
 			msg := testkit.Value(testkit.Value(s.js.Stream(ctx, "KV_b")).GetMsg(ctx, v.Seq()))
-			if got := len(msg.Header) > 0; got != want {
+			if got := msg.Header.Get("Nats-Msg-Id") != ""; got != want {
 				t.Errorf("with the followers %s the row has the headers %v, want an ID: %v", followers, msg.Header, want)
 			}
 		})

@@ -29,6 +29,8 @@ import (
 const (
 	// deliverInactive is how long the server keeps the consumer of a read, if its deletion is lost.
 	deliverInactive = 10 * time.Second
+	// limitDoubt is how long a bucket's limit is not trusted after a read has gone unanswered.
+	limitDoubt = time.Hour
 	// mirrorWait is how long a read waits for the site's mirror to catch up, before it takes a consumer.
 	mirrorWait = 100 * time.Millisecond
 )
@@ -38,6 +40,16 @@ func (b *Bucket) read(ctx context.Context, req msgGetRequest) (msg storedMsg, fo
 	info := b.api.reach.lastInfo()
 	if b.isOwnRecord(req) || (info != nil && b.anyReplyFits(info)) {
 		return b.api.message(ctx, b.stream, req)
+	}
+	if info != nil && b.limitsValues(info) {
+		// A row may be older than the limit. Its reply then closes the link, and must not be asked for again.
+		once, cancel := context.WithTimeout(ctx, resendEvery*9/10)
+		msg, found, err = b.api.message(once, b.stream, req)
+		cancel()
+		if !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil {
+			return msg, found, err
+		}
+		b.limitDoubted.Store(new(time.Now()))
 	}
 	// A revision's message never changes, so an earlier reading of the bucket's size still bounds it.
 	takesAnyKey := req.LastFor == "" && (req.NextFor == "" || req.NextFor == ">")
@@ -73,8 +85,13 @@ func (b *Bucket) isOwnRecord(req msgGetRequest) bool {
 
 // anyReplyFits reports whether no message of the stream can close a link.
 func (b *Bucket) anyReplyFits(info *jetstream.StreamInfo) bool {
-	if side.Describes(info.Config.Description) || jsapi.Local(b.api.nc, info) {
-		return true
+	return side.Describes(info.Config.Description) || jsapi.Local(b.api.nc, info)
+}
+
+// limitsValues reports whether the stream accepts only small messages, and no read has gone unanswered lately.
+func (b *Bucket) limitsValues(info *jetstream.StreamInfo) bool {
+	if doubted := b.limitDoubted.Load(); doubted != nil && time.Since(*doubted) < limitDoubt {
+		return false
 	}
 	return info.Config.MaxMsgSize > 0 && b.isSmall(uint64(info.Config.MaxMsgSize))
 }

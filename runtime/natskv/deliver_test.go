@@ -167,6 +167,21 @@ func TestNoValueClosesALeafLinkToACluster(t *testing.T) {
 	readsLargeValues(t, s, s.viaDomain(t))
 }
 
+func TestARowThatIsOlderThanTheBucketsLimitCanBeRead(t *testing.T) {
+	t.Parallel()
+	ctx, s := testkit.Context(t), newLeafSite(t, natstest.New(t, hubOptions()), natskv.BucketConfig{})
+	testkit.Value(s.hub.Put(ctx, "k", make([]byte, 900_000), kv.PutOptions{}))
+	js := testkit.Value(jetstream.NewWithDomain(s.nc, "hub"))
+	config := testkit.Value(js.Stream(ctx, "KV_b")).CachedInfo().Config
+	config.MaxMsgSize = 700_000
+	testkit.Value(js.UpdateStream(ctx, config))
+	site := s.viaDomain(t)
+	testkit.Eventually(t, "the row is read", func() bool { // the first read closes the link
+		e, err := site.Get(ctx, "k")
+		return err == nil && len(e.Value) == 900_000
+	})
+}
+
 func TestSmallValuesAreReadOverALeafLinkWithoutAConsumer(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {

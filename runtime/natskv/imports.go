@@ -56,7 +56,7 @@ func (e singletonError) Hint() string {
 func (b *Bucket) checkExport(ctx context.Context, info *jetstream.StreamInfo) error {
 	a, known := b.api, &b.api.reach.imports
 	mayBeDomain := jsapi.Domain(a.prefix) != ""
-	if a.isDefault() || known.streams.Load() || mayBeDomain && !known.watchLost.Load() {
+	if a.isDefault() || known.streams.Load() || (mayBeDomain && !known.watchLost.Load()) {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, b.cfg.Timeout/4) // the rest is for the watch

@@ -55,7 +55,8 @@ type answer struct {
 	keep    *nats.Msg // gets a copy of the request
 }
 
-const proxyPrefix = "proxy.API."
+// proxyPrefix looks like a domain's, so that no check of an account's export precedes the first watch.
+const proxyPrefix = "$JS.proxy.API."
 
 func newProxy(t *testing.T, r *rig, answers ...answer) *proxy {
 	t.Helper()

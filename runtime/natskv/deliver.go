@@ -1,6 +1,7 @@
 package natskv
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -138,13 +139,15 @@ func (b *Bucket) readLarge(
 	isLeader := func(server string) bool {
 		return info.Config.Replicas <= 1 || info.Cluster == nil || server == info.Cluster.Leader
 	}
-	for large := false; ; large = true {
+	for large, patience := false, resendEvery/2; ; {
 		wanted := func(server string) bool { return !large || isLeader(server) }
-		msg, server, err := b.deliver(ctx, info, c, wanted)
+		msg, server, err := b.deliver(ctx, info, c, wanted, patience)
 		if exact := req.LastFor == "" && req.NextFor == ""; msg.Seq < req.Seq || (exact && msg.Seq != req.Seq) {
 			msg = storedMsg{}
 		}
 		switch {
+		case errors.Is(err, errNoDelivery) && backoff.Sleep(ctx, writeWaitFirst) == nil:
+			patience = min(2*patience, b.cfg.Timeout) // the link may only be slow
 		case errors.Is(err, nats.ErrPermissionViolation), apiCode(err) == codeConsumerLimit:
 			return b.api.message(ctx, b.stream, req) // such a user has no other way to read
 		case err == nil && msg.Seq == 0 && req.NextFor != "" && !large: // only this request waits for a batch to end
@@ -153,6 +156,8 @@ func (b *Bucket) readLarge(
 			return msg, msg.Seq != 0, err
 		case !large && b.isSmall(msg.size()):
 			return b.api.message(ctx, b.stream, req)
+		default:
+			large = true
 		}
 		if info, err = b.api.streamInfo(ctx, b.stream); err != nil { // the leader may have changed
 			return storedMsg{}, false, err
@@ -160,15 +165,25 @@ func (b *Bucket) readLarge(
 	}
 }
 
+// errNoDelivery means that a pull request or its response was dropped. In a cluster, either can overtake the interest
+// in it.
+var errNoDelivery = errors.New("the consumer has delivered nothing")
+
 // deliver returns the first message of a new consumer, and the name of the consumer's server. The message is zero if
-// there is none, or if wanted returns false for that server.
+// there is none, or if wanted returns false for that server. patience bounds the wait for it.
 func (b *Bucket) deliver(
 	ctx context.Context, info *jetstream.StreamInfo, c consumerConfig, wanted func(server string) bool,
+	patience time.Duration,
 ) (msg storedMsg, server string, err error) {
-	nc, inbox := b.api.nc, b.api.nc.NewInbox()
 	if denied := b.consumerDenied.Load(); denied != nil && time.Since(*denied) < maxBackoff {
 		return msg, "", nats.ErrPermissionViolation
 	}
+	nc := b.api.nc
+	sub, err := nc.SubscribeSync(nc.NewInbox() + ".0")
+	if err != nil {
+		return msg, "", err
+	}
+	defer func() { _ = sub.Unsubscribe() }()
 	c.InactiveThreshold = min(c.InactiveThreshold, deliverInactive)
 	state, err := b.api.createConsumer(ctx, info, c)
 	if errors.Is(err, nats.ErrPermissionViolation) { // the server logs each denial
@@ -177,41 +192,41 @@ func (b *Bucket) deliver(
 	if err != nil {
 		return msg, "", fmt.Errorf("create consumer: %w", err)
 	}
-	consumer := b.stream + "." + state.Name
+	consumer, server := b.stream+"."+state.Name, state.Cluster.Leader
 	defer func() { _ = nc.PublishRequest(b.api.prefix+"CONSUMER.DELETE."+consumer, nc.NewRespInbox(), nil) }()
-	if server = state.Cluster.Leader; state.NumPending == 0 || !wanted(server) {
+	if state.NumPending == 0 || !wanted(server) {
 		return msg, server, nil
 	}
+	ctx, cancel := context.WithTimeoutCause(ctx, patience, errNoDelivery)
+	defer cancel()
+	if msg, err = b.api.pullOne(ctx, consumer, sub); err != nil {
+		err = fmt.Errorf("pull a message: %w", err)
+	}
+	return msg, server, err
+}
 
-	next := b.api.prefix + "CONSUMER.MSG.NEXT." + consumer
-	ctx, stop := b.api.whileConnected(ctx)
+// pullOne has a consumer deliver one message to sub. That is zero if the consumer has none.
+func (a api) pullOne(ctx context.Context, consumer string, sub *nats.Subscription) (storedMsg, error) {
+	const noMessages = "404"
+	next := a.prefix + "CONSUMER.MSG.NEXT." + consumer
+	ctx, stop := natsperm.Watch(ctx, a.nc, next)
 	defer stop()
-	ctx, stopWatch := natsperm.Watch(ctx, nc, inbox, next)
-	defer stopWatch()
-	sub, err := nc.SubscribeSync(inbox)
-	if err != nil {
-		return msg, server, err
+	if err := a.nc.PublishRequest(next, sub.Subject, []byte(`{"batch":1,"no_wait":true}`)); err != nil {
+		return storedMsg{}, err
 	}
-	defer func() { _ = sub.Unsubscribe() }()
-	var m *nats.Msg
-	if err = nc.PublishRequest(next, inbox, []byte(`{"batch":1,"no_wait":true}`)); err == nil {
-		m, err = sub.NextMsgWithContext(ctx)
-	}
-	if err != nil {
-		if ctx.Err() != nil {
-			err = context.Cause(ctx)
-		}
-		return msg, server, fmt.Errorf("pull a message: %w", err)
+	m, err := sub.NextMsgWithContext(ctx)
+	switch {
+	case errors.Is(err, nats.ErrNoResponders):
+		return storedMsg{}, errNoDelivery
+	case err != nil:
+		return storedMsg{}, cmp.Or(context.Cause(ctx), err)
 	}
 	if ack, ok := new(jsapi.AckParser).Parse(m.Reply); ok {
 		at := time.Unix(0, ack.UnixNano)
-		msg = storedMsg{Subject: m.Subject, Seq: ack.StreamSeq, Data: m.Data, Time: at, delivered: m.Header}
-		return msg, server, nil
+		return storedMsg{Subject: m.Subject, Seq: ack.StreamSeq, Data: m.Data, Time: at, delivered: m.Header}, nil
 	}
-	if code, text := jsapi.Status(m); code != statusNoMessages {
-		return msg, server, fmt.Errorf("pull a message: status %s %s", code, text)
+	if code, text := jsapi.Status(m); code != noMessages {
+		return storedMsg{}, fmt.Errorf("%w: status %s %s", errNoDelivery, code, text)
 	}
-	return msg, server, nil
+	return storedMsg{}, nil
 }
-
-const statusNoMessages = "404"

@@ -364,7 +364,7 @@ func TestADeadlineBetweenAttemptsIsNoUnknownOutcome(t *testing.T) {
 	testkit.Eventually(t, "the write has a definite outcome", func() bool {
 		ctx, cancel := context.WithCancel(testkit.Context(t))
 		defer cancel()
-		p.then(answer{subject: "$KV.b.k", reply: staleRevision}, answer{subject: "MSG.GET", before: cancel})
+		p.then(answer{subject: "$KV.b.k", reply: staleRevision}, answer{subject: "MSG.GET", before: cancel, pass: true})
 		_, err := b.Update(ctx, "k", nil, at, kv.PutOptions{})
 		return errors.Is(err, context.Canceled) && !errors.Is(err, kv.ErrOutcomeUnknown)
 	})

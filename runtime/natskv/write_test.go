@@ -38,7 +38,7 @@ func TestWrongSequenceErrors(t *testing.T) {
 	t.Run("NothingStoredIsTriedAgain", func(t *testing.T) {
 		b, p := open(t, answer{subject: "$KV.", reply: notReady}, answer{subject: "$KV.", reply: constant}, answer{subject: "$KV.", reply: notReady})
 		v, err := b.Update(testkit.Context(t), "k", nil, last, kv.PutOptions{})
-		if err != nil || p.count("$KV.") != 4 || p.count("MSG.GET") != 0 {
+		if err != nil || p.count("$KV.") != 4 || p.count("MSG.GET") != 2 { // from the second on, the key may be hot
 			t.Fatalf("%v, %v after %d writes and %d reads", v, err, p.count("$KV."), p.count("MSG.GET"))
 		}
 		last = v

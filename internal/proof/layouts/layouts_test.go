@@ -65,13 +65,8 @@ var writeSteps = []string{"put", "create", "update", "mutate", "delete", "confli
 // knownFailures has the faults that are not mended yet, by patterns of LAYOUT/STEP. Such a step runs, but can't fail
 // the test without -strict, and has no recorded cost.
 var knownFailures = map[string]string{
-	"down-20s/race":  lostRace,
-	"down-20s/batch": lostRace,
-	"down-2.10/race": lostRace,
-	"cutoff/render":  "a first call of Render that fails is not retried while the mirror has no origin",
+	"cutoff/render": "a first call of Render that fails is not retried while the mirror has no origin",
 }
-
-const lostRace = "with a follower down, a lost race can have an unknown outcome"
 
 func knownFailure(cell string) (why string) {
 	for pattern, why := range knownFailures {

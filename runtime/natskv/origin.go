@@ -9,6 +9,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/sys/backoff"
 )
 
@@ -103,14 +104,14 @@ func hasCaughtUp(m *jetstream.StreamSourceInfo, at, since time.Time) bool {
 	return m != nil && m.Active >= 0 && m.Lag == 0 && !at.Add(-m.Active).Before(since)
 }
 
-// cutOffError means that a mirror can't reach its origin. It matches nats.ErrNoResponders.
+// cutOffError means that a mirror can't reach its origin. It matches nats.ErrNoResponders and kv.ErrNotWritten.
 type cutOffError struct{ bucket string }
 
 func (e *cutOffError) Error() string {
 	return fmt.Sprintf("bucket %q is a mirror that is cut off from its origin: %v", e.bucket, nats.ErrNoResponders)
 }
 
-func (e *cutOffError) Unwrap() error { return nats.ErrNoResponders }
+func (e *cutOffError) Unwrap() error { return bucket.NotWritten(nats.ErrNoResponders) }
 
 // Hint returns advice for the operator.
 func (e *cutOffError) Hint() string {

@@ -42,7 +42,6 @@ type step struct {
 const (
 	starts = "A first start, a restart, reads"
 	writes = "Single writes"
-	fences = "`Fence`, `Lead`"
 	fleet  = "`fold wait`, `--wait`"
 	nova   = "nova"
 )
@@ -62,8 +61,8 @@ var steps = []step{
 	{name: "race", row: writes, run: race},
 	{name: "batch", row: "Batches", run: batch},
 	{name: "sync", row: "`Sync`", run: syncAndGet},
-	{name: "fence", row: fences, run: fence},
-	{name: "lead", row: fences, run: lead, spread: 4},
+	{name: "fence", row: "`Fence`", run: fence},
+	{name: "lead", row: "`Lead`", run: lead, spread: 4},
 	{name: "elect", row: "`Elect`", run: elect},
 	{name: "session", row: "Sessions", run: session},
 	{name: "apply", row: fleet, run: applyAndWait, polls: true, overlap: 2},

@@ -58,7 +58,8 @@ func (w *writer) tryMutate(ctx context.Context, k anyKey, f mutateFunc) (anyKey,
 	for attempt := 0; err == nil; attempt++ {
 		stale, ended := caller.Take(ctx)
 		if ended != nil {
-			return nil, 0, fmt.Errorf("mutate %s: wait for the other callers of the row: %w", w.name(), classified(ended))
+			return nil, 0, fmt.Errorf("mutate %s: wait for the other callers of the row: %w", w.name(),
+				classified(ended))
 		}
 		if stale || attempt > 0 {
 			if op, err = read(); err != nil {
@@ -121,7 +122,8 @@ func (w *writer) mutateOp(
 		}
 		edit, err := c.Edit(entry.Value, entry.ContentType, m)
 		if err != nil {
-			return op, fmt.Errorf("mutate %s: the current value: %w", w.name(), c.reject(&entry.Update, ValueDecode, err))
+			return op, fmt.Errorf("mutate %s: the current value: %w", w.name(),
+				c.reject(&entry.Update, ValueDecode, err))
 		}
 		encode = edit.Encode
 		reconcileCallOf(ctx).mutating(w.bucket, key, m, entry.Version)

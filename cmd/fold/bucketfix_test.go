@@ -41,7 +41,8 @@ func TestServersMoveOnlyWhatFits(t *testing.T) {
 		d.expect(0, "create edge --max-bytes 49MB --with none")
 
 		created := d.info("KV_edge-owners").Created
-		d.expect(1, "check edge --fix --yes", "fixed: changed stream KV_edge-fleet from memory storage to file storage", "was not moved", "needs 1.0 MiB")
+		d.expect(1, "check edge --fix --yes", "fixed: changed stream KV_edge-fleet from memory storage to file storage",
+			"was not moved", "needs 1.0 MiB")
 		if !d.info("KV_edge-owners").Created.Equal(created) {
 			t.Error("the heartbeats were deleted, although the account has no room for them")
 		}

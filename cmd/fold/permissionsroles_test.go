@@ -118,7 +118,8 @@ func (u roleUser) connect(t *testing.T, p *natstest.Process) jetstream.JetStream
 func (u roleUser) work(ctx context.Context, t *testing.T, js, admin jetstream.JetStream) error {
 	if u.role == "owner" {
 		// A single older server would change the creation time, so the option is refused there.
-		for _, cfg := range []natskv.BucketConfig{{AtomicPublish: natskv.Off}, {TurnOnAtomicPublish: u.version.AtLeast(15)}} {
+		configs := []natskv.BucketConfig{{AtomicPublish: natskv.Off}, {TurnOnAtomicPublish: u.version.AtLeast(15)}}
+		for _, cfg := range configs {
 			if _, err := natskv.Open(ctx, js, u.name, cfg); err != nil {
 				return err
 			}

@@ -54,7 +54,8 @@ func TestTenureCoversWhatPrecedesACommit(t *testing.T) {
 		{"a long silence", bucket.Report{Leader: "a", TrustsClock: true, LongSilent: true}, old, 99, true},
 		{"a long silence without trust in clocks", bucket.Report{Leader: "a", LongSilent: true}, silent, 99, false},
 	} {
-		tenure := bucket.Tenure{}.After(test.first, at(test.firstAt)).After(test.second, at(103)).AfterCommit(9, at(102))
+		tenure := bucket.Tenure{}.After(test.first, at(test.firstAt)).After(test.second, at(103))
+		tenure = tenure.AfterCommit(9, at(102))
 		if got := tenure.Covers(bucket.Span{Began: at(100), Ended: at(101)}); got != test.want {
 			t.Errorf("%s: Covers = %v, want %v", test.name, got, test.want)
 		}

@@ -10,9 +10,9 @@ import (
 // This file lets the callers of Mutate in one process take turns on a key, so that they don't fail each other.
 //
 // A lock around each call would be simpler. But a function that is slow would hold up all other callers, one that
-// writes its own row would wait for itself, and callers that decline to write would queue for nothing. So a caller first
-// runs its function without a turn, and asks for one only to write. And a turn is no lock: the write is conditional
-// anyway, so a caller that waits may pass the turn on if its holder takes too long.
+// writes its own row would wait for itself, and callers that decline to write would queue for nothing. So a caller
+// first runs its function without a turn, and asks for one only to write. And a turn is no lock: the write is
+// conditional anyway, so a caller that waits may pass the turn on if its holder takes too long.
 
 const (
 	// A caller waits for the holder's function for leastPatience, or slowerBy times as long as its own has taken.

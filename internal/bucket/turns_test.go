@@ -56,7 +56,8 @@ func TestCallersThatAreAlikeMeetNoConflict(t *testing.T) {
 			var wg sync.WaitGroup
 			for range 64 {
 				wg.Go(func() {
-					if conflicts, err := r.mutate(t.Context(), func() { time.Sleep(takes) }); conflicts != 0 || err != nil {
+					conflicts, err := r.mutate(t.Context(), func() { time.Sleep(takes) })
+					if conflicts != 0 || err != nil {
 						t.Errorf("a function of %v: %d conflicts (%v), want none", takes, conflicts, err)
 					}
 				})

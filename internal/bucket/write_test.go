@@ -29,7 +29,8 @@ func play(w bucket.Write, results ...any) string {
 func describe(a bucket.Action) string {
 	text := map[bucket.Verb]string{
 		bucket.Send: "send", bucket.Wait: "wait", bucket.ReadKey: "key", bucket.ReadRevision: "read",
-		bucket.ReadInfo: "info", bucket.StoreMarker: "marker", bucket.Done: []string{"unknown", "stored", "absent"}[a.Outcome],
+		bucket.ReadInfo: "info", bucket.StoreMarker: "marker", bucket.Done: []string{"unknown", "stored",
+			"absent"}[a.Outcome],
 	}[a.Verb]
 	if a.Revision != 0 {
 		text += fmt.Sprint(" ", a.Revision)
@@ -82,7 +83,8 @@ func TestStepsOfAWrite(t *testing.T) {
 		{"a later revision after the window", update, results{busy, waited, later{}, moved, read{Revision: 10}, silent},
 			"wait, send, key, info, unknown"},
 		{"its own message", update, results{stale, read{Revision: 9, Own: true}}, "key, stored 9"},
-		{"a rival", oldUpdate, results{busy, waited, moved, read{Revision: 9, Follows: true}}, "wait, send, key, absent"},
+		{"a rival", oldUpdate, results{busy, waited, moved, read{Revision: 9, Follows: true}},
+			"wait, send, key, absent"},
 		{"a hot key", update, results{busy, waited, busy, read{Revision: 12}, sole}, "wait, send, key, info, absent"},
 		{"a condition that still holds", update, results{stale, read{Holds: true, Expect: 8, Revision: 8}, waited},
 			"key, wait, send"},
@@ -90,19 +92,23 @@ func TestStepsOfAWrite(t *testing.T) {
 
 		{"a create with a replica down", update, results{exists, read{Revision: 9, Current: true}, silent, marked},
 			"key, info, marker with ID, absent"},
-		{"a create on an old server", oldUpdate, results{exists, read{Revision: 9, Current: true}, tenured, marked, sole},
+		{"a create on an old server", oldUpdate,
+			results{exists, read{Revision: 9, Current: true}, tenured, marked, sole},
 			"key, info, marker, info 20, absent"},
 		{"a create just after an election", oldUpdate, results{exists, read{Revision: 9, Current: true}, silent},
 			"key, info, unknown"},
 		{"a key that is still there", oldUpdate, results{exists, read{Revision: 7, Current: true}}, "key, absent"},
 		{"a key that is still there, without markers", update,
-			results{exists, read{Revision: 7, Current: true}, silent, bucket.Marked{}}, "key, info, marker with ID, absent"},
+			results{exists, read{Revision: 7, Current: true}, silent,
+				bucket.Marked{}}, "key, info, marker with ID, absent"},
 		{"a key that is gone", oldUpdate, results{stale, read{Current: true}}, "key, absent"},
-		{"a read that may be stale", oldUpdate, results{stale, read{Revision: 7, Current: true, Unproven: true}, silent},
+		{"a read that may be stale", oldUpdate,
+			results{stale, read{Revision: 7, Current: true, Unproven: true}, silent},
 			"key, info, unknown"},
 		{"a stale rival of a create", oldUpdate, results{exists, read{Revision: 9, Follows: true}, silent},
 			"key, info, unknown"},
-		{"a create after the named delete", oldUpdate, results{exists, read{Holds: true, Expect: 7, Revision: 7}, waited},
+		{"a create after the named delete", oldUpdate,
+			results{exists, read{Holds: true, Expect: 7, Revision: 7}, waited},
 			"key, wait, send"},
 		{"a create after a later delete", oldUpdate,
 			results{exists, read{Holds: true, Expect: 9, Revision: 9}, waited, sole}, "key, wait, info, send with ID"},

@@ -59,7 +59,8 @@ func (a *account) service(to *account, subject string, u User) {
 		responses = ", response_type: stream"
 	}
 	a.exports += fmt.Sprintf("      {service: %q, accounts: [%s]%s}\n", subject, to.name, responses)
-	to.imports += fmt.Sprintf("      {service: {account: %s, subject: %q}, to: %q}\n", a.name, subject, u.prefixed(subject))
+	to.imports += fmt.Sprintf("      {service: {account: %s, subject: %q}, to: %q}\n", a.name, subject,
+		u.prefixed(subject))
 }
 
 func (a *account) stream(to *account, subject string) {

@@ -151,7 +151,8 @@ func (a api) streamInfoWith(ctx context.Context, stream string, body any) (*jets
 		var info jetstream.StreamInfo
 		asked := time.Now()
 		_, err := a.send(ctx, "STREAM.INFO."+stream, body, &info)
-		if err == nil && hasUnclearReplica(&info) && !hasUnclearReplica(a.reach.lastInfo()) { // a second look settles it
+		if err == nil && hasUnclearReplica(&info) && !hasUnclearReplica(a.reach.lastInfo()) {
+			// A second look settles it.
 			info, asked = jetstream.StreamInfo{}, time.Now()
 			_, err = a.send(ctx, "STREAM.INFO."+stream, body, &info)
 		}

@@ -282,7 +282,8 @@ func (b *Bucket) batchRefused(ctx context.Context, s *batchWrite, err error) (bu
 	switch {
 	case refused.index < 0 || !refused.begun:
 	case isOutOfStorage(refused.err) && b.mayHaveSplit(ctx, s, refused.err):
-		return bucket.Lasting, outcomeUnknown(batch.Ops, fmt.Errorf("%w: %w", bucket.ErrPartOfBatch, asBucketError(b.name, refused.err)))
+		return bucket.Lasting, outcomeUnknown(batch.Ops,
+			fmt.Errorf("%w: %w", bucket.ErrPartOfBatch, asBucketError(b.name, refused.err)))
 	case apiCode(refused.err) == codeInsufficient || isStoreFailure(refused.err): // the server can complete the batch after a restart
 		return bucket.Lasting, outcomeUnknown(batch.Ops, asBucketError(b.name, refused.err))
 	}

@@ -133,8 +133,8 @@ func (b *Bucket) complete(ctx context.Context, c *call, w attempter, next bucket
 	}
 }
 
-// checksMayBeLate reports whether the checks of a refusal may outlast the caller's context. One replica needs none, and the
-// deadline of a heartbeat is part of a guarantee.
+// checksMayBeLate reports whether the checks of a refusal may outlast the caller's context. One replica needs none, and
+// the deadline of a heartbeat is part of a guarantee.
 func (b *Bucket) checksMayBeLate() bool {
 	return b.settings.Load().Config.Replicas > 1 && !b.api.heartbeats
 }

@@ -18,7 +18,8 @@ func TestAnIDCountsOnlyWithinTheDuplicateWindow(t *testing.T) {
 	natstest.Virtual(t, func(t *testing.T) {
 		const maxAge = 10 * time.Second
 		s := newSplit(t, newRig(t, natskv.BucketConfig{History: 64, MaxAge: maxAge}), oneKilled)
-		notLeader := answer{subject: "$KV.b.", reply: `{"error":{"code":503,"description":"not leader"}}`, forward: true}
+		notLeader := answer{subject: "$KV.b.", reply: `{"error":{"code":503,"description":"not leader"}}`,
+			forward: true}
 		s.proxy.then(notLeader)
 		v, err := s.writer.Put(testkit.Context(t), "soon", []byte("once"), kv.PutOptions{})
 		s.wantStoredAt(t, v, err, "soon", "once")
@@ -64,7 +65,8 @@ func TestCallersShareTheProofOfTheirReads(t *testing.T) {
 				}
 				wg.Wait()
 				if markers := last(t, s.bucket) - before; markers != 2 {
-					t.Errorf("64 callers have stored %d markers, want one for the first and one for the others", markers)
+					t.Errorf("64 callers have stored %d markers, want one for the first and one for the others",
+						markers)
 				}
 			})
 		})
@@ -113,7 +115,8 @@ func TestAPlainPutHasAnIDOnlyWhileAReplicaIsSilent(t *testing.T) {
 			v := testkit.Value(s.writer.Put(ctx, "k", []byte("1"), kv.PutOptions{}))
 			msg := testkit.Value(testkit.Value(s.js.Stream(ctx, "KV_b")).GetMsg(ctx, v.Seq()))
 			if got := msg.Header.Get("Nats-Msg-Id") != ""; got != want {
-				t.Errorf("with the followers %s the row has the headers %v, want an ID: %v", followers, msg.Header, want)
+				t.Errorf("with the followers %s the row has the headers %v, want an ID: %v", followers, msg.Header,
+					want)
 			}
 		})
 	}

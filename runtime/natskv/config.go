@@ -74,8 +74,9 @@ type BucketConfig struct {
 
 	// TurnOnAtomicPublish enables atomic publish on an existing bucket too. No other setting is ever updated. Opening
 	// fails if the server lacks the feature or the user may not update the stream. A concurrent edit of the stream's
-	// configuration may be overwritten. Opening also fails on a single nats-server before 2.14.6, where the update could
-	// stop every node at the server's next restart. In a cluster, set it only once every server runs 2.12.1 or later.
+	// configuration may be overwritten. Opening also fails on a single nats-server before 2.14.6, where the update
+	// could stop every node at the server's next restart. In a cluster, set it only once every server runs 2.12.1 or
+	// later.
 	TurnOnAtomicPublish bool
 
 	// NoTTLs states that no writer gives a message a TTL, although the bucket allows it, as those of nats-py do. The bucket

@@ -24,8 +24,9 @@ import (
 // row of 800 kB it exceeds the default max_payload, and a leaf node that receives it closes its link. No request limits
 // the size of that reply, and DIRECT.GET adds headers. Only a consumer delivers a message at its own size.
 //
-// A consumer for each read would be slow, and in a cluster it needs the meta leader. So a read takes one only if nothing
-// shows that the message is small: neither the bucket's limit, nor its total size, nor its copy in the site's mirror.
+// A consumer for each read would be slow, and in a cluster it needs the meta leader. So a read takes one only if
+// nothing shows that the message is small: neither the bucket's limit, nor its total size, nor its copy in the site's
+// mirror.
 
 const (
 	// deliverInactive is how long the server keeps the consumer of a read, if its deletion is lost.

@@ -42,7 +42,8 @@ func (a api) isDomain(ctx context.Context, stream string) (bool, error) {
 type singletonError string
 
 func (singletonError) Error() string {
-	return "only the first response to a pull request arrives: the export of the JetStream API lacks response_type: stream"
+	return "only the first response to a pull request arrives: " +
+		"the export of the JetStream API lacks response_type: stream"
 }
 
 // Hint returns advice for the operator.

@@ -215,7 +215,8 @@ func (s *singleWrite) readOwnKey(ctx context.Context, c *call) (r bucket.KeyRead
 	}
 	h := read.msg.header()
 	r.Revision, r.Own, r.Current, r.Unproven = read.msg.Seq, c.owns(h), read.current, read.unproven
-	hasSameCondition := first(h, headerExpectedOf) == "" && first(h, headerExpectedSeq) == strconv.FormatUint(s.expect, 10)
+	hasSameCondition := first(h, headerExpectedOf) == "" &&
+		first(h, headerExpectedSeq) == strconv.FormatUint(s.expect, 10)
 	r.Follows = hasSameCondition && c.id != "" && !r.Own // without an ID, its own message looks like a rival's
 	return r, err
 }

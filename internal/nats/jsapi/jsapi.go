@@ -26,7 +26,8 @@ func Validate(domain, apiPrefix string) error {
 	case domain != "":
 		return fmt.Errorf("both the domain %.64q and the API prefix %.64q are set; use one of them", domain, apiPrefix)
 	case len(apiPrefix) > 255 || !literalPrefix.MatchString(apiPrefix):
-		return fmt.Errorf("API prefix %.64q: want a subject of at most 255 bytes without wildcards, such as JS.data.API",
+		return fmt.Errorf("API prefix %.64q: want a subject of at most 255 bytes without wildcards, "+
+			"such as JS.data.API",
 			apiPrefix)
 	}
 	return nil

@@ -25,7 +25,8 @@ func (b *Bucket) wantedFindings(info *jetstream.StreamInfo, want Wanted) (all []
 			f.Hint = "no server can change that; leave the flag out, or create another bucket and fill it from a node's store; see fold put-back --help"
 		case name == "max_bytes" && to.MaxBytes > 0 && to.MaxBytes < int64(info.State.Bytes):
 			f.Hint = fmt.Sprintf("the server would delete rows to fit that; give more than the %s that the bucket holds", size(info.State.Bytes))
-		case name == "num_replicas" && to.Replicas > 1 && !jsapi.Clustered(info): // older servers would accept it, and keep one copy
+		case name == "num_replicas" && to.Replicas > 1 && !jsapi.Clustered(info):
+			// Older servers would accept it, and keep one copy.
 			f.Hint = "its server is in no cluster; each replica needs a server of its own in one cluster"
 		case evicts(name, have, to) && info.State.Msgs > 0 && !want.MayEvict:
 			f.Hint = "the server will delete values for that; if you agree, run: " + b.fixCommand(s.flag(to), "--yes")

@@ -100,7 +100,8 @@ func (b *Bucket) clusterVersions(ctx context.Context) (versions []string) {
 		go func() {
 			version := ""
 			if c, err := natsdial.Second(nc, server, "version check"); err == nil {
-				if hasJetStream, _ := c.ConnectedServerJetStream(); hasJetStream && c.ConnectedClusterName() == cluster {
+				hasJetStream, _ := c.ConnectedServerJetStream()
+				if hasJetStream && c.ConnectedClusterName() == cluster {
 					version = c.ConnectedServerVersion()
 				}
 				c.Close()

@@ -226,7 +226,8 @@ func TestNodeThatQuestionsDoNotReachIsNotMissing(t *testing.T) {
 
 func TestPrefixWithDomainIsRefused(t *testing.T) {
 	both := func(c *fold.Config) { c.Domain, c.APIPrefix = "hub", manualPrefix }
-	_, opened := fold.Open(testkit.Context(t), nodetest.Connect(t, natstest.New(t)), t.TempDir(), naturalv1fold.Test, both)
+	_, opened := fold.Open(testkit.Context(t), nodetest.Connect(t, natstest.New(t)), t.TempDir(), naturalv1fold.Test,
+		both)
 	for _, err := range []error{opened, natskv.ConnectOptions{Domain: "hub", APIPrefix: manualPrefix}.Validate()} {
 		if err == nil || !strings.Contains(err.Error(), "use one of them") {
 			t.Errorf("got %v, want a refusal of both settings", err)

@@ -10,8 +10,8 @@ import (
 
 // The two-leaders model has one call that writes under a condition on one key, which is its own or that of a fence. A
 // deposed leader gets each of its messages too, and may refuse it from a stale log. The current leader's copy is
-// delayed, and the writer takes the first reply. A rival writes the key meanwhile, and reads may be stale. A replica may
-// be down, so that the stream's info proves nothing by itself.
+// delayed, and the writer takes the first reply. A rival writes the key meanwhile, and reads may be stale. A replica
+// may be down, so that the stream's info proves nothing by itself.
 //
 // The writer takes exactly the steps that bucket.Write names.
 //
@@ -335,14 +335,18 @@ func (w *tlWorld) model() modelcheck.Model[tlState, tlAction] {
 		Encode: func(s tlState, out []byte) []byte { return fmt.Append(out, s) },
 		Properties: []modelcheck.Property[tlState]{
 			modelcheck.Always(tlOnce, func(s tlState) bool { return s.stored() <= 1 }),
-			modelcheck.Always(tlNever, func(s tlState) bool { return !ends(s, bucket.OutcomeAbsent) || s.stored() == 0 }),
+			modelcheck.Always(tlNever, func(s tlState) bool {
+				return !ends(s, bucket.OutcomeAbsent) || s.stored() == 0
+			}),
 			modelcheck.Always(tlTrue, func(s tlState) bool {
 				return !ends(s, bucket.OutcomeStored) || s.log[s.next.Revision-1].kind == tlOwn
 			}),
 			modelcheck.Always(tlDefinite, func(s tlState) bool {
 				return !ends(s, bucket.OutcomeUnknown) || s.hadTwo || s.late
 			}),
-			modelcheck.Sometimes(tlRecovered, func(s tlState) bool { return ends(s, bucket.OutcomeStored) && s.refused }),
+			modelcheck.Sometimes(tlRecovered, func(s tlState) bool {
+				return ends(s, bucket.OutcomeStored) && s.refused
+			}),
 		},
 	}
 }

@@ -94,8 +94,9 @@ func TestLiveAgedOutKeyKeptAndGapWriteRecoveredByRestore(t *testing.T) {
 			t.Errorf("repair %+v, cursor %v", r, tb.Fold.Cursor())
 		}
 		l.Edit(t, retentions[retention].relax)
+		later := runtime.Seq(o.Put(t, "later", "1"))
 		for _, f := range []*rig.Tables{tb, o.exporter} { // both go on
-			rig.WaitApplied(t, f, runtime.Seq(o.Put(t, "later", "1")))
+			rig.WaitApplied(t, f, later)
 			rig.WantRoute(t, f, "t", "later", "1")
 		}
 	})

@@ -109,7 +109,7 @@ func (c *candidate) campaign(ctx context.Context) (_ *elect.Term, err error) {
 		return nil, err
 	}
 	f.keepHeartbeats(c.Bucket)
-	ctx, release := f.whileFollowing(ctx)
+	ctx, release := f.whileFollowing(context.WithValue(ctx, inTerm{}, true))
 	t, err := c.winAndCatchUp(ctx)
 	if err != nil {
 		release()

@@ -21,6 +21,8 @@ const (
 	firstRenderPause, longestRenderPause = time.Second, 30 * time.Second
 	// A change cuts that pause short, but not below this. A function that fails at once must not spin on a busy table.
 	leastRenderPause = 500 * time.Millisecond
+	// renderStuckAfter is how long a call may run, or be held back, before the node reports that.
+	renderStuckAfter = 30 * time.Second
 )
 
 // Render calls render with a snapshot at once, and again whenever one of the tables has changed. Without tables, each
@@ -51,12 +53,13 @@ type renderer struct {
 	render  func(context.Context, *Snapshot) error
 	tables  []*table
 	changed chan struct{} // has a value if a commit may be newer than the last snapshot
-	called  bool
+	held    follower.RenderHold
 	warned  throttle
 
 	// The mutex of renderers guards these.
 	calls   settle.RenderCalls
-	failure error // of the last call
+	failure error              // of the last call
+	waits   *settle.FleetWaits // of the last call, or nil
 }
 
 // choose checks the arguments of Render, and sets r.tables.
@@ -91,12 +94,14 @@ func (r *renderer) run(ctx context.Context) error {
 	work := &leader{cancel: cancel, returned: make(chan struct{}), giveUp: func() {}}
 	f.leaders.add(work)
 	defer f.leaders.remove(work)
-	f.sink.renderers.add(r) // before the first snapshot, so that no commit falls between the two
+	f.sink.renderers.add(ctx, r) // before the first snapshot, so that no commit falls between the two
 	defer f.sink.renderers.remove(r)
 	report := task.Of(f).Failures.Reporter(failure.Render)
 	defer report.Close()
 
-	for failures := 0; ctx.Err() == nil; {
+	r.held.Replaces = f.sink.renderers.ranBefore
+	var failures settle.RenderFailures
+	for ctx.Err() == nil {
 		snap, err := r.snapshot(ctx)
 		if errors.Is(err, follower.ErrStopped) {
 			return context.Cause(f.running)
@@ -107,18 +112,30 @@ func (r *renderer) run(ctx context.Context) error {
 			break
 		}
 		report.Report(err)
-		f.sink.renderers.update(func() { r.calls, r.failure = r.calls.End(err == nil), err })
 		var retry <-chan time.Time
 		if err == nil {
-			failures = 0
+			failures, r.held.Replaces = settle.RenderFailures{}, true
 		} else {
-			retry = time.After(backoff.Shorten(backoff.Double(firstRenderPause, failures, longestRenderPause)))
-			failures++
+			pause := backoff.Shorten(backoff.Double(firstRenderPause, failures.Count, longestRenderPause))
+			failures = failures.Failed(time.Now())
+			retry = time.After(failures.LimitPause(pause, time.Now()))
+		}
+		f.sink.renderers.update(func() {
+			r.failure = err
+			if err == nil || failures.Lasting {
+				r.calls = r.calls.End(err == nil)
+			}
+		})
+		if err != nil {
 			_ = backoff.Sleep(ctx, leastRenderPause) // the select checks ctx
 		}
 		select {
 		case <-r.changed:
+			failures = failures.Changed()
 		case <-retry:
+			if len(r.changed) > 0 {
+				failures = failures.Changed()
+			}
 		case <-ctx.Done():
 		case <-f.running.Done():
 			if len(r.changed) == 0 { // otherwise the last commit still gets its call
@@ -132,13 +149,14 @@ func (r *renderer) run(ctx context.Context) error {
 // snapshot waits until the tables are consistent, and returns a snapshot of them.
 func (r *renderer) snapshot(ctx context.Context) (*Snapshot, error) {
 	f, all := r.fold, &r.fold.sink.renderers
+	defer r.reportIfStuck(failure.ErrRenderHeld)()
 	for {
-		still, err := f.follower.AwaitConsistent(ctx, !r.called, all.ranBefore > 0)
+		still, err := f.follower.AwaitConsistent(ctx, &r.held)
 		if err != nil {
 			return nil, err
 		}
 		all.update(func() {
-			r.calls = r.calls.Begin()
+			r.calls, r.waits = r.calls.Begin(), &settle.FleetWaits{}
 			select {
 			case <-r.changed: // the snapshot has that commit
 			default:
@@ -155,9 +173,22 @@ func (r *renderer) snapshot(ctx context.Context) (*Snapshot, error) {
 	}
 }
 
+// reportIfStuck reports err as a failure from renderStuckAfter on, until end is called.
+func (r *renderer) reportIfStuck(err error) (end func()) {
+	report := task.Of(r.fold).Failures.Reporter(failure.Render)
+	timer := time.AfterFunc(renderStuckAfter, func() {
+		report.Report(fmt.Errorf("%w for over %v", err, renderStuckAfter))
+	})
+	return func() {
+		if !timer.Stop() {
+			report.Close()
+		}
+	}
+}
+
 // call calls the function, and closes the snapshot. The text of a failure lacks the secrets of the rows.
 func (r *renderer) call(ctx context.Context, snap *Snapshot) (err error) {
-	r.called = true
+	defer r.reportIfStuck(failure.ErrRenderRuns)()
 	defer func() { _ = snap.Close() }()
 	defer func() {
 		if p := recover(); p != nil {
@@ -171,7 +202,7 @@ func (r *renderer) call(ctx context.Context, snap *Snapshot) (err error) {
 		}
 		err = errors.New(err.Error()) // so that a timeout of the user's is not taken for an outage of NATS
 	}()
-	return r.render(context.WithValue(ctx, renderRevisionKey{}, snap.Cursor().Revision()), snap)
+	return r.render(context.WithValue(r.waits.Context(ctx), renderRevisionKey{}, snap.Cursor().Revision()), snap)
 }
 
 // changedBy reports whether committed batches have changed what the table's reads return. A rejection counts, since

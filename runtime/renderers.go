@@ -4,8 +4,6 @@ import (
 	"context"
 	"os"
 	"slices"
-	"strconv"
-	"strings"
 	"sync"
 	"time"
 
@@ -17,61 +15,52 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// renderGrace is how long a node holds up waits for a function of Render that has ended, or that its last process ran.
-// Its proxy still has the old config then. After that time, the program is taken to have dropped the function.
-const renderGrace = time.Minute
+// A wait covers the calls of Render that are running, except that one made from Render skips those that are waiting
+// too. If the last process ran Render outside a term, it also awaits the first such call, for up to renderGrace.
+
+// renderGrace is how long a program may take from Open to Render. After that, it is taken to have dropped Render.
+const renderGrace = 10 * time.Second
+
+// inTerm is the key of a value in the context of a term.
+type inTerm struct{}
 
 // renderers has a fold's running calls of Render.
 type renderers struct {
-	// ranBefore is the number in the file when the fold started.
-	ranBefore int
+	// ranBefore is true if the file was there when the fold started.
+	ranBefore bool
 
 	mu  sync.Mutex
 	all []*renderer
 	// path is that of layout.RenderFile, or "". If anything about the file fails, the next start awaits no function.
 	path           string
-	saved, awaited int
-	ended          int           // counts the functions that have ended
+	saved, awaited bool
 	progressed     chan struct{} // closed at the next update; nil while nobody waits
 }
 
-// expectRenderers reads how many functions the last process ran.
+// expectRenderers reads whether the last process ran Render.
 func (f *Fold) expectRenderers() {
 	s, dir := &f.sink.renderers, f.store.Info().Path
 	if _, err := os.Stat(dir); err != nil {
 		return
 	}
 	s.path = store.SidePath(dir, layout.RenderFile)
-	text, _ := os.ReadFile(s.path)
-	if s.ranBefore, _ = strconv.Atoi(strings.TrimSpace(string(text))); s.ranBefore <= 0 {
+	if text, _ := os.ReadFile(s.path); len(text) == 0 || text[0] == '0' { // an earlier release wrote a count
 		return
 	}
-	s.saved, s.awaited = s.ranBefore, s.ranBefore
-	go func() { // a first load has no time limit, and Render is called after it
-		loaded := func(s *follower.Status) (bool, error) { return s.Resumed || s.Hydrated, nil }
-		_ = f.follower.WaitFor(f.running, 0, loaded) // a fold that waits for a permit may go on later
-		s.endGrace(f.running, 0)
-	}()
-}
-
-// endGrace stops awaiting functions after renderGrace, unless the fold stops or one more function ends before.
-func (s *renderers) endGrace(running context.Context, ended int) {
-	if backoff.Sleep(running, renderGrace) != nil {
-		return
-	}
-	s.update(func() {
-		if s.awaited > 0 && s.ended == ended {
-			s.awaited = 0
-			s.save()
+	s.ranBefore, s.saved, s.awaited = true, true, true
+	go func() { // Open has no time limit, and Render is called after it
+		hydrated := func(s *follower.Status) (bool, error) { return s.Hydrated, nil }
+		_ = f.follower.WaitFor(f.running, 0, hydrated) // a fold that waits for a permit may go on later
+		if backoff.Sleep(f.running, renderGrace) != nil {
+			return
 		}
-	})
-}
-
-func (s *renderers) save() {
-	s.saved = len(s.all)
-	if s.path != "" {
-		_ = os.WriteFile(s.path, []byte(strconv.Itoa(s.saved)+"\n"), 0o600)
-	}
+		s.update(func() {
+			if s.awaited {
+				s.saved, s.awaited = false, false
+				_ = os.Remove(s.path)
+			}
+		})
+	}()
 }
 
 // update calls change with the mutex held, and wakes those who wait for a function.
@@ -85,27 +74,22 @@ func (s *renderers) update(change func()) {
 	}
 }
 
-func (s *renderers) add(r *renderer) {
+// add registers a call of Render with its context.
+func (s *renderers) add(ctx context.Context, r *renderer) {
 	s.update(func() {
 		s.all = append(s.all, r)
-		if len(s.all) >= s.awaited {
-			s.awaited = 0
+		if ctx.Value(inTerm{}) != nil { // another node may lead after a restart
+			return
 		}
-		if len(s.all) > s.saved {
-			s.save()
+		if !s.saved && s.path != "" {
+			_ = os.WriteFile(s.path, []byte("1\n"), 0o600)
 		}
+		s.saved, s.awaited = true, false
 	})
 }
 
 func (s *renderers) remove(r *renderer) {
-	s.update(func() {
-		s.all = slices.DeleteFunc(s.all, func(other *renderer) bool { return other == r })
-		replaces := func(other *renderer) bool { return slices.Equal(other.tables, r.tables) }
-		if !slices.ContainsFunc(s.all, replaces) {
-			s.awaited, s.ended = max(s.awaited, len(s.all)+1), s.ended+1
-			go s.endGrace(r.fold.running, s.ended)
-		}
-	})
+	s.update(func() { s.all = slices.DeleteFunc(s.all, func(other *renderer) bool { return other == r }) })
 }
 
 // wake tells each renderer of a commit that has changed one of its tables. It does not wait.
@@ -132,7 +116,8 @@ func (s *renderers) wake(batches []*follower.Batch) {
 type Rendered struct {
 	// Serving is ServingYes, ServingBehind or ServingFailed.
 	Serving protocol.Serving
-	// Awaited is true if a function has ended, or has not been started again. Err is that of one that has failed.
+	// Awaited is true if the node has just restarted, and has yet to call Render. Err is that of a function whose last
+	// call has failed. With ServingBehind, a retry may still load the changes.
 	Awaited bool
 	Err     error
 	// Progressed is closed when the result may have changed.
@@ -142,6 +127,16 @@ type Rendered struct {
 // Rendered reports whether the functions of Render have loaded the changes up to a revision that the tables have
 // reached. With keys, only the functions of their tables count. It is for package fleet.
 func (f *Fold) Rendered(revision uint64, keys ...string) Rendered {
+	return f.rendered(revision, keys, false)
+}
+
+// RenderedOrWaiting is like Rendered, but skips the functions that are waiting for the fleet. It answers a wait that is
+// made from Render, which would otherwise wait for itself, or for a peer that waits for it. It is for package fleet.
+func (f *Fold) RenderedOrWaiting(revision uint64, keys ...string) Rendered {
+	return f.rendered(revision, keys, true)
+}
+
+func (f *Fold) rendered(revision uint64, keys []string, skipWaiting bool) Rendered {
 	status := f.follower.Status()
 	want := status.Position()
 	want.Settled = revision
@@ -152,13 +147,14 @@ func (f *Fold) Rendered(revision uint64, keys ...string) Rendered {
 	if s.progressed == nil {
 		s.progressed = make(chan struct{})
 	}
-	result := Rendered{Serving: protocol.ServingYes, Awaited: s.awaited > 0, Progressed: s.progressed}
+	result := Rendered{Serving: protocol.ServingYes, Awaited: s.awaited, Progressed: s.progressed}
 	if result.Awaited {
 		result.Serving = protocol.ServingBehind
 	}
 	for _, r := range s.all {
 		reads := func(key string) bool { return slices.Contains(r.tables, f.sink.table(key)) }
-		if len(keys) > 0 && !slices.ContainsFunc(keys, reads) {
+		concerned := len(keys) == 0 || slices.ContainsFunc(keys, reads)
+		if !concerned || skipWaiting && r.waits.Any() {
 			continue
 		}
 		if serving := r.calls.Serves(want); serving > result.Serving {

@@ -80,7 +80,14 @@ func TestApplyGuide(t *testing.T) {
 		case language == "text":
 			holdsAll(t, last, text)
 		case strings.Contains(text, "--min-nodes"):
-			last = deployToProxies(t, w, func(code int) string { return shell(text, code) })
+			deployToProxies(t, w, func() string { return shell(text, 1) })
+			// The proxies have stopped, so the wait times out. That reverts nothing.
+			good := string(testkit.Value(os.ReadFile(filepath.Join(w.dir, "routes/acme.yaml"))))
+			w.file("routes/acme.yaml", strings.Replace(good, "10.0.0.8:80", "10.0.0.10:80", 1))
+			shell("rm undo.yaml\n"+strings.Replace(text, "--wait ", "--wait --wait-timeout 2s ", 1), 1)
+			holdsAll(t, shell("fold get Route tenant=acme --bucket edge -o yaml", 0), "10.0.0.10:80")
+			shell("fold apply -f undo.yaml --force --yes", 0)
+			w.file("routes/acme.yaml", good)
 		case strings.Contains(text, "smoke-test"):
 			w.file("smoke-test.sh", "exit 9\n")
 			shell(text, 9)
@@ -95,8 +102,8 @@ func TestApplyGuide(t *testing.T) {
 	w.holds(before)
 }
 
-// deployToProxies runs a job that two proxies refuse, and checks that it has reverted the rows. It returns the output.
-func deployToProxies(t *testing.T, w *applyWorld, job func(code int) string) string {
+// deployToProxies runs a job that two proxies refuse, and checks that it has reverted the rows.
+func deployToProxies(t *testing.T, w *applyWorld, job func() string) {
 	const bad = "no.such.host:80"
 	ctx, before := testkit.Context(t), w.values()
 	for _, name := range []string{"proxy-1", "proxy-2"} {
@@ -115,8 +122,7 @@ func deployToProxies(t *testing.T, w *applyWorld, job func(code int) string) str
 	}
 	good := testkit.Value(os.ReadFile(filepath.Join(w.dir, "routes/acme.yaml")))
 	w.file("routes/acme.yaml", strings.Replace(string(good), "10.0.0.8:80", bad, 1))
-	out := job(1)
+	holdsAll(t, job(), "render_failed", "nginx -t: host not found in upstream")
 	w.holds(before)
 	w.file("routes/acme.yaml", string(good))
-	return out
 }

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"path/filepath"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -48,6 +50,13 @@ func (w *world) waitFor(want string, where ...Selector) (*Report, error) {
 	return r, err
 }
 
+// briefly returns a context that ends long before a restarted node stops awaiting Render.
+func (w *world) briefly() context.Context {
+	ctx, cancel := context.WithTimeout(w.ctx, 3*time.Second)
+	w.t.Cleanup(cancel)
+	return ctx
+}
+
 func TestAWaitCoversRender(t *testing.T) {
 	inVirtualWorld(t, func(w *world) {
 		w.node("plain", nodeConfig{})
@@ -60,6 +69,10 @@ func TestAWaitCoversRender(t *testing.T) {
 		}
 		testkit.Value(w.waitFor("2 applied", TablesOnly()))
 
+		results <- errors.New("nginx: invalid host")
+		if r, _ := w.waitFor("1 applied, 1 behind"); r.Behind[0].Detail != "nginx: invalid host" {
+			w.t.Errorf("during a retry the detail is %q, want the error", r.Behind[0].Detail)
+		}
 		results <- errors.New("nginx: invalid host")
 		_, err := w.waitFor("1 applied, 1 failed to render")
 		if !strings.Contains(err.Error(), `node "agent": "nginx: invalid host"`) {
@@ -91,19 +104,19 @@ func TestAWaitCoversAnAgentThatHasRestarted(t *testing.T) {
 		testkit.Must(w.t, n.Close())
 
 		n = start()
-		if r, _ := w.waitFor("0 applied, 1 behind"); r.Behind[0].Reason != reasonNoRender {
-			w.t.Errorf("the reason is %q, want %q", r.Behind[0].Reason, reasonNoRender)
+		if r, _ := w.WaitAll(w.briefly()); len(r.Behind) != 1 || r.Behind[0].Reason != reasonNoRender {
+			w.t.Errorf("behind are %+v, want one node with the reason %q", r.Behind, reasonNoRender)
 		}
 		w.render(n)
 		testkit.Value(w.waitFor("1 applied"))
 		testkit.Must(w.t, n.Close())
 
 		n = start() // a release without Render
-		sleep(w.ctx, time.Minute)
+		sleep(w.ctx, 5*time.Second)
 		testkit.Value(w.waitFor("1 applied"))
 		testkit.Must(w.t, n.Close())
 		start()
-		testkit.Value(w.waitFor("1 applied"))
+		testkit.Value(w.WaitAll(w.briefly()))
 	})
 }
 
@@ -131,7 +144,7 @@ func TestMinNodes(t *testing.T) {
 	})
 }
 
-func TestAFunctionThatHasEndedConfirmsNoChange(t *testing.T) {
+func TestAFunctionThatHasEndedHoldsUpNoWait(t *testing.T) {
 	inVirtualWorld(t, func(w *world) {
 		n := w.node("agent", nodeConfig{})
 		ctx, stop := context.WithCancel(w.ctx)
@@ -140,18 +153,70 @@ func TestAFunctionThatHasEndedConfirmsNoChange(t *testing.T) {
 			w.t.Fatalf("Render returned %v, want the error of its context", err)
 		}
 		w.put("a", "1")
-		w.waitFor("0 applied, 1 behind")
-		sleep(w.ctx, time.Minute)
-		testkit.Value(w.waitFor("1 applied"))
+		testkit.Value(w.WaitAll(w.briefly()))
 	})
 }
 
-func TestAFunctionThatIsReplacedHoldsUpNoWait(t *testing.T) {
+func TestAFunctionThatRanUnderATermHoldsUpNoWait(t *testing.T) {
 	inVirtualWorld(t, func(w *world) {
-		n := w.node("agent", nodeConfig{})
-		w.render(n)
-		ctx, stop := context.WithCancel(w.ctx)
-		_ = n.Render(ctx, func(context.Context, *runtime.Snapshot) error { stop(); return nil }, ft.RouteDesc)
+		path := filepath.Join(w.t.TempDir(), "fold")
+		n := w.node("agent", nodeConfig{store: testkit.Value(logstore.Open(path, logstore.Options{}))})
+		called := make(chan struct{})
+		first := sync.OnceFunc(func() { close(called) })
+		go n.Elect(w.ctx, "publisher", 10*time.Second, func(ctx context.Context) error {
+			return n.Render(ctx, func(context.Context, *runtime.Snapshot) error { first(); return nil })
+		})
+		testkit.Receive(w.t, "the first call", called)
+		testkit.Must(w.t, n.Close())
+		w.node("agent", nodeConfig{store: testkit.Value(logstore.Open(path, logstore.Options{}))})
+		w.put("a", "1")
+		testkit.Value(w.WaitAll(w.briefly()))
+	})
+}
+
+func TestAWaitFromRenderSkipsOnlyTheFunctionsThatWait(t *testing.T) {
+	inVirtualWorld(t, func(w *world) {
+		w.put("a", "1")
+		proxy := w.render(w.node("proxy", nodeConfig{}))
+		controllers := []*testNode{w.node("a", nodeConfig{}), w.node("b", nodeConfig{})}
+		w.put("a", "2")
+		results := make(chan error, 10)
+		for _, n := range controllers {
+			go n.Render(w.ctx, func(ctx context.Context, _ *runtime.Snapshot) error {
+				_, err := w.WaitAll(ctx)
+				results <- err
+				return err
+			}, ft.RouteDesc)
+		}
+		sleep(w.ctx, 5*time.Second)
+		if len(results) > 0 {
+			w.t.Fatalf("a wait has ended with %v before the proxy has the change", <-results)
+		}
+		proxy <- nil
+		for range controllers {
+			testkit.Must(w.t, testkit.Receive(w.t, "the end of a controller's wait", results))
+		}
+		testkit.Value(w.waitFor("3 applied"))
+	})
+}
+
+func TestAWaitOutlastsAFailureThatHeals(t *testing.T) {
+	inVirtualWorld(t, func(w *world) {
+		var failures atomic.Int32
+		go w.node("agent", nodeConfig{}).Render(w.ctx, func(context.Context, *runtime.Snapshot) error {
+			if failures.Add(-1) >= 0 {
+				return errors.New("the reload has failed")
+			}
+			return nil
+		})
 		testkit.Value(w.waitFor("1 applied"))
+		for range 2 { // the second time follows a refusal
+			failures.Store(3)
+			w.put("a", "good")
+			testkit.Value(w.waitFor("1 applied"))
+			failures.Store(1000)
+			w.put("a", "bad")
+			w.waitFor("0 applied, 1 failed to render")
+		}
 	})
 }

@@ -219,6 +219,9 @@ func (r *responder) rendered(q question, last uint64) runtime.Rendered {
 	for _, w := range q.Writes {
 		keys = append(keys, w.Key)
 	}
+	if q.FromRender {
+		return r.fold.RenderedOrWaiting(last, keys...)
+	}
 	return r.fold.Rendered(last, keys...)
 }
 
@@ -229,12 +232,15 @@ func (a *answer) addRendered(rendered runtime.Rendered) {
 		a.Node.setDetail(strings.TrimSpace(rendered.Err.Error()))
 	case rendered.Awaited:
 		a.Node.Reason = reasonNoRender
+	case rendered.Err != nil:
+		a.Node.Reason = reasonRetrying
+		a.Node.setDetail(strings.TrimSpace(rendered.Err.Error()))
 	case a.Serving == protocol.ServingBehind:
 		a.Node.Reason = reasonRendering
 	}
 }
 
-// awaitRendered waits until the functions of Render have succeeded, or one has failed.
+// awaitRendered waits until the functions of Render have succeeded, or one keeps failing.
 func (r *responder) awaitRendered(ctx context.Context, q question, last uint64) error {
 	for {
 		rendered := r.rendered(q, last)

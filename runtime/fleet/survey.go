@@ -15,17 +15,20 @@ const (
 	reasonUnconfirmed = "unconfirmed rows"
 	reasonOtherLog    = "follows an earlier state of the bucket"
 	reasonRendering   = "its tables have the change, but Render has not finished"
-	reasonNoRender    = "a function of Render has ended, or has not run since a restart"
+	reasonNoRender    = "Render has not been called since a restart"
+	reasonRetrying    = "Render has failed, and is being retried"
 	reasonOlder       = "runs an older release, which can't confirm keys that are being written"
 )
 
 // survey asks the nodes whether they serve everything up to the head, and each of the writes. Like round, it returns the
 // answers so far with an error.
 func (w *waiter) survey(ctx context.Context, in inbox) (*round, error) {
+	q := question{Kind: askServes, Head: w.head, Render: !w.tablesOnly, FromRender: w.fromRender}
 	if w.head == nil {
-		return w.round(ctx, in, question{Kind: askServes, Writes: w.writes, Render: !w.tablesOnly}, w.where)
+		q.Writes = w.writes
+		return w.round(ctx, in, q, w.where)
 	}
-	r, err := w.round(ctx, in, question{Kind: askServes, Head: w.head, Render: !w.tablesOnly}, w.where)
+	r, err := w.round(ctx, in, q, w.where)
 	if r == nil {
 		return nil, err
 	}

@@ -33,7 +33,8 @@ type Report struct {
 	Applied []Node `json:"applied"`
 	// Rejected have rejected Node.Key, and do not serve that value.
 	Rejected []Node `json:"rejected,omitempty"`
-	// RenderFailed have the change in their tables, but a function of Render fails on it. Node.Detail has the error.
+	// RenderFailed have the change in their tables, but a function of Render fails on it, and five seconds of retries
+	// have not helped. Node.Detail has the error.
 	RenderFailed []Node `json:"render_failed,omitempty"`
 	// OutOfScope do not follow Node.Key: it is outside their scope, or matches none of their tables.
 	OutOfScope []Node `json:"out_of_scope,omitempty"`
@@ -99,8 +100,9 @@ func (r *Report) sort(nodes []Node) {
 // passes too; [Fleet.WaitRows] checks that. The report is never nil.
 //
 // A node that runs Render serves a change once each of its functions has succeeded on it; see [TablesOnly].
+// A wait with the context of such a function skips the functions that are waiting for the fleet, including that one.
 //
-// The error matches [ErrNotServed] if a node rejects the present value of any key, fails to render it or shares its
+// The error matches [ErrNotServed] if a node rejects the present value of any key, keeps failing to render it or shares its
 // name, and if one is behind, is missing or has unconfirmed rows when ctx ends.
 // It matches [ErrNoNodes] for an empty fleet, and kv.ErrLogReplaced or
 // kv.ErrLogRewound if the bucket is re-created or restored during the call.
@@ -268,6 +270,8 @@ type waiter struct {
 	minNodes   int
 	tablesOnly bool
 
+	fromRender bool // a function of Render is waiting
+
 	began     time.Time
 	rosterEnd kv.LogInfo // zero until confirmRoster has read it
 
@@ -318,6 +322,9 @@ func (w *waiter) tooFew() bool {
 
 // run asks the nodes until the result is known.
 func (w *waiter) run(ctx context.Context) error {
+	var endWait func()
+	w.fromRender, endWait = settle.BeginFleetWait(ctx)
+	defer endWait()
 	ctx, in, stop, err := w.listen(ctx, everyone)
 	if err != nil {
 		return err
@@ -469,7 +476,9 @@ func (w *waiter) notServed() error {
 		hint = "a node has missed updates, and may serve rows that were deleted; its status has the command that lists them; " +
 			"write or delete those keys, or publish an artifact from another node"
 	case slices.ContainsFunc(r.Behind, func(n Node) bool { return n.Reason == reasonNoRender }):
-		hint = "wait again; a node whose release has dropped Render holds up waits for a minute after its start"
+		hint = "wait again; a node whose release has dropped Render holds up waits for 10 s after its start"
+	case slices.ContainsFunc(r.Behind, func(n Node) bool { return n.Reason == reasonRetrying }):
+		hint = "a retry of Render may still load the change; wait for longer"
 	case slices.ContainsFunc(r.Behind, func(n Node) bool { return n.Reason == reasonRendering }):
 		hint = "a function of Render is slow or hangs; wait for longer, or look at the log of those nodes"
 	case slices.ContainsFunc(r.Behind, func(n Node) bool { return n.Reason == reasonOlder }):

@@ -63,6 +63,9 @@ type question struct {
 	Head *settle.Head `json:"head,omitempty"`
 	// Render makes the answer about Head or Writes cover the functions of Render. An older release ignores it.
 	Render bool `json:"render,omitempty"`
+	// FromRender means that a function of Render asks, so the answer skips those that are waiting for the fleet. An
+	// older release ignores it.
+	FromRender bool `json:"from_render,omitempty"`
 	// Page is the number of a page of receipts.
 	Page uint64 `json:"page,omitempty"`
 	// Cut leaves out the rows with a higher revision.

@@ -48,7 +48,7 @@ const (
 	ServingRejected
 	// ServingNever means that the node does not follow the key.
 	ServingNever
-	// ServingFailed means that the node's tables have the write, and that a function of Render fails on them.
+	// ServingFailed means that the node's tables have the write, and that a function of Render keeps failing on them.
 	ServingFailed
 )
 

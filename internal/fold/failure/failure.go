@@ -30,6 +30,23 @@ const (
 	Store      = "store"
 )
 
+// The errors of a function of Render that has not failed, but is stuck.
+var (
+	ErrRenderRuns = errors.New("a call of Render's function has been running")
+	ErrRenderHeld = errors.New("Render has been held back by a load, a catch-up or a repair")
+)
+
+// StuckHint returns the hint for ErrRenderRuns or ErrRenderHeld, and "" for any other error.
+func StuckHint(err error) string {
+	switch {
+	case errors.Is(err, ErrRenderRuns):
+		return "no later change is rendered until the call returns; give what the function waits for a timeout"
+	case errors.Is(err, ErrRenderHeld):
+		return "what the function builds is out of date; the node calls it once it has caught up"
+	}
+	return ""
+}
+
 // Parts returns all of them.
 func Parts() []string {
 	return []string{Roster, Heartbeats, Permit, Export, Download, Settings, Mirror, Size, Erase, Render, Store}
@@ -205,6 +222,9 @@ func (b *Board) update(name string, change func(*part)) {
 	now, warns := p.Failure, p.Count > before && p.takeWarning()
 	b.mu.Unlock()
 	failed, recovered := messages(name)
+	if StuckHint(now.Err) != "" {
+		failed = "fold: Render is stuck"
+	}
 	switch {
 	case b.Log == nil:
 	case warns:

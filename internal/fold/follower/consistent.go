@@ -70,10 +70,19 @@ func (s *Status) Position() settle.Position {
 	return settle.Position{Epoch: s.epoch, Settled: s.Settled}
 }
 
-// AwaitConsistent waits until the rows are consistent, or until settle.RenderAnyway ends the wait. first and replaces
-// are as in settle.RenderWait. It returns a function that reports whether they have been so ever since, or nil in the
-// second case. It fails with ErrStopped or the error of ctx.
-func (f *Follower) AwaitConsistent(ctx context.Context, first, replaces bool) (still func() bool, err error) {
+// RenderHold is what AwaitConsistent keeps between the calls for one function of Render.
+type RenderHold struct {
+	// Replaces is as in settle.RenderWait.
+	Replaces bool
+
+	updates   uint64
+	idleSince time.Time // when that count was first seen, or zero if the rows were consistent
+}
+
+// AwaitConsistent waits until the rows are consistent, or until settle.RenderAnyway ends the wait. It returns a
+// function that reports whether they have been so ever since, or nil in the second case. It fails with ErrStopped or
+// the error of ctx.
+func (f *Follower) AwaitConsistent(ctx context.Context, h *RenderHold) (still func() bool, err error) {
 	c := &f.consistency
 	c.wanted.Store(true)
 	var backlog uint64
@@ -81,18 +90,25 @@ func (f *Follower) AwaitConsistent(ctx context.Context, first, replaces bool) (s
 	for seen := applied; ; {
 		s, advanced := f.published.next()
 		if phase := c.phase.Load(); phase%2 == 0 {
+			h.idleSince = time.Time{}
 			return func() bool { return c.phase.Load() == phase }, nil
 		}
-		w := settle.RenderWait{First: first, Replaces: replaces || s.repaired, CutOff: s.watch == nil}
+		w := settle.RenderWait{Replaces: h.Replaces || s.repaired, CutOff: s.watch == nil}
 		var lag uint64
 		if s.whole != nil {
 			s.whole.Settle(s.Cursor.Revision())
 			lag, w.CutOff = s.whole.Origin()
+			w.Drained = lag == 0 && s.Pending == 0 && s.Failures == 0 && s.Cursor.Revision() >= s.watch.info.Last
 		}
+		w.CutOff = w.CutOff || s.Failures > 0
 		w.Repairing = s.Phase == machine.PhaseRepairing || !s.Resumed && !s.Hydrated
 		if w.Repairing || s.repaired {
 			applied, seen = s.updates, s.updates
 		}
+		if w.Repairing || h.idleSince.IsZero() || h.updates != s.updates {
+			h.updates, h.idleSince = s.updates, time.Now()
+		}
+		w.Idle = time.Since(h.idleSince)
 		// Updates that the watch has held were not counted as pending.
 		backlog, seen = max(backlog, s.Pending+lag+s.updates-seen), s.updates
 		w.Waited, w.Applied, w.Backlog = time.Since(began), s.updates-applied, backlog

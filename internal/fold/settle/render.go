@@ -1,6 +1,8 @@
 package settle
 
 import (
+	"context"
+	"sync/atomic"
 	"time"
 
 	"github.com/typedfold/fold/runtime/protocol"
@@ -46,7 +48,7 @@ func (c RenderCalls) Changed(before Position) RenderCalls {
 	return RenderCalls{c.running.changed(before), c.succeeded.changed(before), c.failed.changed(before)}
 }
 
-// End records the result of the call with the last snapshot.
+// End records the result of the call with the last snapshot. A failure is recorded only if RenderFailures.Lasting.
 func (c RenderCalls) End(succeeded bool) RenderCalls {
 	if succeeded {
 		return RenderCalls{succeeded: c.running}
@@ -65,34 +67,97 @@ func (c RenderCalls) Serves(p Position) protocol.Serving {
 	return protocol.ServingBehind
 }
 
+// refusalAfter is how long a function must keep failing before that fails a wait. It leaves time for three retries.
+const refusalAfter = 5 * time.Second
+
+// RenderFailures tracks the failed calls since a function's last success.
+type RenderFailures struct {
+	// Count is the number since the last change of the tables.
+	Count int
+	// Lasting is true if retries have not helped.
+	Lasting bool
+	since   time.Time
+}
+
+// Failed records a failed call.
+func (f RenderFailures) Failed(now time.Time) RenderFailures {
+	if f.since.IsZero() {
+		f.since = now
+	}
+	f.Count, f.Lasting = f.Count+1, now.Sub(f.since) >= refusalAfter
+	return f
+}
+
+// LimitPause shortens the pause before a retry, so that a wait learns on time whether the failure lasts.
+func (f RenderFailures) LimitPause(pause time.Duration, now time.Time) time.Duration {
+	if f.Lasting {
+		return pause
+	}
+	return min(pause, f.since.Add(refusalAfter).Sub(now))
+}
+
+// Changed records that the next call gets other rows. After a lasting failure they get retries of their own. Before it
+// the time runs on, or a failure on a busy table would never last.
+func (f RenderFailures) Changed() RenderFailures {
+	if f.Lasting {
+		return RenderFailures{}
+	}
+	return RenderFailures{since: f.since}
+}
+
+// FleetWaits counts the running waits for the fleet that one call of a function has made.
+type FleetWaits struct{ n atomic.Int32 }
+
+type fleetWaitsKey struct{}
+
+// Context returns a context whose waits count in w.
+func (w *FleetWaits) Context(ctx context.Context) context.Context {
+	return context.WithValue(ctx, fleetWaitsKey{}, w)
+}
+
+// Any reports whether a wait is running. w may be nil.
+func (w *FleetWaits) Any() bool { return w != nil && w.n.Load() > 0 }
+
+// BeginFleetWait reports whether ctx is that of a function of Render. If so, the wait counts until end is called.
+func BeginFleetWait(ctx context.Context) (fromRender bool, end func()) {
+	w, ok := ctx.Value(fleetWaitsKey{}).(*FleetWaits)
+	if !ok {
+		return false, func() {}
+	}
+	w.n.Add(1)
+	return true, func() { w.n.Add(-1) }
+}
+
 const (
 	// busyPatience is how long a function waits for consistent tables while the fold can't keep up with busy keys.
 	busyPatience = 5 * time.Second
-	// outagePatience is how long its first call waits for them while no updates can arrive.
+	// outagePatience is how long it waits for them while no update is committed.
 	outagePatience = 30 * time.Second
-	// connectPatience replaces it if the function has never run. It gives the first watch time to open.
+	// connectPatience replaces it if waiting gains little. It gives the first watch time to open.
 	connectPatience = time.Second
 )
 
 // RenderWait describes a function that waits because the tables may have a state that the bucket never had.
 type RenderWait struct {
-	Waited time.Duration
+	// Idle is the time without a committed update. It goes on across the retries of a failed call.
+	Waited, Idle time.Duration
 	// Applied counts the updates that were committed meanwhile, and Backlog is the most that were pending.
 	Applied, Backlog uint64
-	First            bool // the function has not been called yet
-	Replaces         bool // an earlier process has called it, so its output probably exists
+	Replaces         bool // the function's output probably exists, from an earlier call or process
 	Repairing        bool // a repair or a first load is running
-	CutOff           bool // the fold has no watch, or its mirror has lost its origin
+	CutOff           bool // the fold has no watch, its commits fail, or its mirror has lost its origin
+	Drained          bool // the fold has all that its watch can deliver, and no mirror is known to lack more
 }
 
-// RenderAnyway reports whether waiting longer would starve the function. A backlog ends by itself, however long it is.
-// A fold that has applied twice its backlog is following keys that are written all the time.
+// RenderAnyway reports whether waiting longer would starve the function. A backlog ends by itself, however long it is,
+// as long as it moves. A fold that has applied twice its backlog is following keys that are written all the time.
 func RenderAnyway(w RenderWait) bool {
 	switch {
 	case w.Repairing:
 		return false
-	case w.CutOff:
-		return w.First && (w.Waited >= outagePatience || w.Waited >= connectPatience && !w.Replaces)
+	case w.CutOff && (w.Drained || !w.Replaces):
+		return w.Idle >= connectPatience
 	}
-	return w.Waited >= busyPatience && w.Applied > 2*w.Backlog
+	busy := !w.CutOff && w.Waited >= busyPatience && w.Applied > 2*w.Backlog
+	return busy || w.Idle >= outagePatience
 }

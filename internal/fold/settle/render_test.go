@@ -40,18 +40,39 @@ func TestRenderAnyway(t *testing.T) {
 		wait RenderWait
 		want bool
 	}{
-		"a long backlog": {RenderWait{Waited: time.Hour, Applied: 1500, Backlog: 1000}, false},
-		"a busy second":  {RenderWait{Waited: time.Second, Applied: 1000, Backlog: 10}, false},
-		"busy keys":      {RenderWait{Waited: busyPatience, Applied: 1000, Backlog: 10}, true},
-		"a repair":       {RenderWait{Waited: time.Hour, First: true, CutOff: true, Repairing: true}, false},
-		"an outage":      {RenderWait{Waited: time.Hour, CutOff: true, Applied: 9}, false},
-		"a new agent":    {RenderWait{Waited: connectPatience, First: true, CutOff: true}, true},
-		"no watch yet":   {RenderWait{First: true, CutOff: true}, false},
-		"a restart":      {RenderWait{Waited: time.Second, First: true, Replaces: true, CutOff: true}, false},
-		"30 s after it":  {RenderWait{Waited: outagePatience, First: true, Replaces: true, CutOff: true}, true},
+		"a long backlog":    {RenderWait{Waited: time.Hour, Idle: time.Second, Applied: 1500, Backlog: 1000}, false},
+		"a stalled backlog": {RenderWait{Idle: outagePatience, Backlog: 1000}, true},
+		"a busy second":     {RenderWait{Waited: time.Second, Applied: 1000, Backlog: 10}, false},
+		"busy keys":         {RenderWait{Waited: busyPatience, Applied: 1000, Backlog: 10}, true},
+		"a repair":          {RenderWait{Idle: time.Hour, CutOff: true, Repairing: true}, false},
+		"a new agent":       {RenderWait{Idle: connectPatience, CutOff: true}, true},
+		"no watch yet":      {RenderWait{CutOff: true}, false},
+		"a short outage":    {RenderWait{Waited: time.Hour, Idle: time.Second, Replaces: true, CutOff: true}, false},
+		"a long outage":     {RenderWait{Idle: outagePatience, Replaces: true, CutOff: true}, true},
+		"a cut-off mirror":  {RenderWait{Idle: connectPatience, Replaces: true, CutOff: true, Drained: true}, true},
 	} {
 		if got := RenderAnyway(test.wait); got != test.want {
 			t.Errorf("%s: got %v, want %v", name, got, test.want)
+		}
+	}
+}
+
+func TestRenderFailures(t *testing.T) {
+	at := func(seconds int) time.Time { return time.Unix(int64(1000+seconds), 0) }
+	first := RenderFailures{}.Failed(at(0))
+	for name, test := range map[string]struct {
+		failures RenderFailures
+		count    int
+		lasting  bool
+	}{
+		"one failure":              {first, 1, false},
+		"two quick retries":        {first.Failed(at(1)).Failed(at(3)), 3, false},
+		"a late retry":             {first.Failed(at(5)), 2, true},
+		"a busy table":             {first.Changed().Failed(at(3)).Changed().Failed(at(5)), 1, true},
+		"a change after a refusal": {first.Failed(at(5)).Changed().Failed(at(6)), 1, false},
+	} {
+		if f := test.failures; f.Count != test.count || f.Lasting != test.lasting {
+			t.Errorf("%s: got %d and %t, want %d and %t", name, f.Count, f.Lasting, test.count, test.lasting)
 		}
 	}
 }

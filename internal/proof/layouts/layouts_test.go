@@ -64,9 +64,7 @@ var writeSteps = []string{"put", "create", "update", "mutate", "delete", "confli
 
 // knownFailures has the faults that are not mended yet, by patterns of LAYOUT/STEP. Such a step runs, but can't fail
 // the test without -strict, and has no recorded cost.
-var knownFailures = map[string]string{
-	"cutoff/render": "a first call of Render that fails is not retried while the mirror has no origin",
-}
+var knownFailures = map[string]string{}
 
 func knownFailure(cell string) (why string) {
 	for pattern, why := range knownFailures {

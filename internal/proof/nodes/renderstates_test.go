@@ -93,6 +93,18 @@ func TestRenderWaitsForTheEndOfACatchUp(t *testing.T) {
 				b.Error("the node has made no repair")
 			}
 		},
+		"a repair of a running node": func(b *balancer, db *fold.DB[lbv1fold.EdgeTables]) {
+			b.log.Inject(kvtest.Fault{At: kvtest.PointOpen, Delay: 10 * time.Second})
+			b.log.LoseWatches()
+			time.Sleep(5 * time.Second)
+			b.moveRoute()
+			b.putBackend("first", "")
+			b.log.PurgeMarkers()
+			time.Sleep(5 * time.Minute)
+			if db.Status().Repair == nil {
+				b.Error("the node has made no repair")
+			}
+		},
 		"a restart": func(b *balancer, db *fold.DB[lbv1fold.EdgeTables]) {
 			testkit.Must(b.T, db.Close())
 			b.moveRoute()

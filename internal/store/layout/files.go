@@ -21,7 +21,7 @@ const (
 	DamageFile = "damage-found"
 	// StartingFile counts the latest runs that ended early.
 	StartingFile = "starting"
-	// RenderFile holds how many functions of Render the last process ran.
+	// RenderFile shows that the last process ran Render outside a term.
 	RenderFile = "render"
 	// MirrorFile holds how far a NATS mirror has been compared with its origin.
 	MirrorFile = "mirror.json"

@@ -13,7 +13,7 @@ import (
 
 const (
 	renderLoaded = "a wait passes only once the proxy has the change"
-	renderFails  = "a wait fails only if the function has failed on the change"
+	renderFails  = "a wait fails only if the function keeps failing on the change"
 	renderEnds   = "a wait is decided once the function has no work left"
 	renderWrites = 4
 )
@@ -70,6 +70,8 @@ func (f renderForge) next(s renderState, step string) (renderState, bool) {
 		s.calls, s.proxy, s.call = s.calls.End(true), s.snapshot, renderIdle
 	case step == "fail" && s.call == renderMade:
 		s.calls, s.refused, s.due, s.call = s.calls.End(f.ignoresErrors), s.snapshot, true, renderIdle
+	case step == "retry" && s.call == renderMade: // a failure that is not yet lasting
+		s.due, s.call = true, renderIdle
 	default:
 		return s, false
 	}
@@ -91,7 +93,8 @@ func renderModel(f renderForge) modelcheck.Model[renderState, string] {
 		Name: "render", Init: []renderState{{due: true, proxy: -1, refused: -1}}, Next: f.next,
 		Encode: func(s renderState, out []byte) []byte { return fmt.Append(out, s) },
 		Actions: func(_ renderState, out []string) []string {
-			return append(out, "change", "other", "announce", "publish", "begin", "snapshot", "succeed", "fail")
+			return append(out, "change", "other", "announce", "publish", "begin", "snapshot", "succeed", "fail",
+				"retry")
 		},
 		Properties: []modelcheck.Property[renderState]{
 			modelcheck.Always(renderLoaded, func(s renderState) bool {

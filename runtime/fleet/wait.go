@@ -102,8 +102,8 @@ func (r *Report) sort(nodes []Node) {
 // A node that runs Render serves a change once each of its functions has succeeded on it; see [TablesOnly].
 // A wait with the context of such a function skips the functions that are waiting for the fleet, including that one.
 //
-// The error matches [ErrNotServed] if a node rejects the present value of any key, keeps failing to render it or shares its
-// name, and if one is behind, is missing or has unconfirmed rows when ctx ends.
+// The error matches [ErrNotServed] if a node rejects the present value of any key, keeps failing to render it or
+// shares its name, and if one is behind, is missing or has unconfirmed rows when ctx ends.
 // It matches [ErrNoNodes] for an empty fleet, and kv.ErrLogReplaced or
 // kv.ErrLogRewound if the bucket is re-created or restored during the call.
 //

@@ -33,7 +33,7 @@ const (
 // The errors of a function of Render that has not failed, but is stuck.
 var (
 	ErrRenderRuns = errors.New("a call of Render's function has been running")
-	ErrRenderHeld = errors.New("Render has been held back by a load, a catch-up or a repair")
+	ErrRenderHeld = errors.New("the function of Render has been held back by a load, a catch-up or a repair")
 )
 
 // StuckHint returns the hint for ErrRenderRuns or ErrRenderHeld, and "" for any other error.

@@ -94,12 +94,14 @@ func TestRenderWaitsForTheEndOfACatchUp(t *testing.T) {
 			}
 		},
 		"a repair of a running node": func(b *balancer, db *fold.DB[lbv1fold.EdgeTables]) {
-			b.log.Inject(kvtest.Fault{At: kvtest.PointOpen, Delay: 10 * time.Second})
+			b.log.Inject(kvtest.Fault{At: kvtest.PointOpen, Times: 1 << 20, Fail: true})
 			b.log.LoseWatches()
-			time.Sleep(5 * time.Second)
+			time.Sleep(time.Hour) // after a short outage, the watch would resume
 			b.moveRoute()
 			b.putBackend("first", "")
 			b.log.PurgeMarkers()
+			b.log.ClearFaults()
+			b.slowDown()
 			time.Sleep(5 * time.Minute)
 			if db.Status().Repair == nil {
 				b.Error("the node has made no repair")

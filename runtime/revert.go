@@ -72,6 +72,9 @@ type RevertOptions struct {
 	DryRun bool
 	// FencingToken is as in WithFencingToken.
 	FencingToken string
+	// By, if not empty, undoes only the changes whose author contains this text. A row gets the value that the writer
+	// replaced, and is left alone if someone else has written it since. By can't be combined with Purged.
+	By string
 }
 
 // Reverted is the result of Revert. Keys are in the order of their text.
@@ -79,12 +82,14 @@ type Reverted[K Key] struct {
 	// Restored has the rows that got their earlier value, and Deleted those that did not exist then.
 	Restored, Deleted []K
 	// Later has the rows that were left alone because of a write after Until, or one that the fold had not applied.
+	// With By, it also has those that someone else has written since.
 	Later []K
 	// Lost has the rows that were left alone because their earlier value was purged, has expired or was rejected.
 	// That includes a value on which the function of a derived value fails.
 	Lost []K
 	// Unsure has the rows of Restored and Deleted whose state may be from up to 30 seconds before To, since the node skipped
 	// writes at that time. With ToRevision there are none: such a revert is refused.
+	// With By, it has the rows where the node may have skipped another writer's change, which is then undone too.
 	Unsure []K
 	// First and Last are the revisions of the first and the last write, or 0. To undo them, revert to First-1 until Last.
 	First, Last Seq
@@ -238,10 +243,14 @@ func (v *view) planRevert(ctx context.Context, p rawPrefix, o RevertOptions) (pl
 	if o.Until != 0 && o.Until < o.ToRevision {
 		return nil, fmt.Errorf("option Until, %d, is before ToRevision, %d", o.Until, o.ToRevision)
 	}
+	if o.By != "" && o.Purged {
+		return nil, errors.New("give only one of the options By and Purged: a purge of the stream has no author")
+	}
+	selection := journal.Selection{Until: protocol.Point{Revision: o.Until.Seq()}, Purged: o.Purged, By: o.By}
 	to := journal.PointAt(o.To)
 	to.Revision = o.ToRevision.Seq()
 	err = v.withHistory(ctx, p, to, func(h *journal.History) (err error) {
-		plan, err = h.Plan(ctx, v.t.journal.bucket, journal.Selection{Until: protocol.Point{Revision: o.Until.Seq()}, Purged: o.Purged})
+		plan, err = h.Plan(ctx, v.t.journal.bucket, selection)
 		return err
 	})
 	return plan, err

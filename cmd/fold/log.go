@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"math"
 	"strconv"
-	"strings"
 	"syscall"
 	"time"
 
@@ -56,6 +55,17 @@ func (f *pointFlag) String() string {
 	return strconv.FormatUint(f.Revision, 10)
 }
 
+// addByFlag adds --by. It refuses an empty text, as from an unset variable, since that would select every change.
+func addByFlag(c *cobra.Command, by *string, verb string) {
+	c.Flags().Func("by", verb+" only the changes whose author contains this `text`", func(text string) error {
+		*by = text
+		if text == "" {
+			return errors.New("give an author, or a part of one")
+		}
+		return nil
+	})
+}
+
 // readJournal reads the journal of a store, or of the running fold that s is a copy of.
 func readJournal(ctx context.Context, s store.Store, prefix *keyPrefix, since protocol.Point) (*journal.History, error) {
 	h, err := journal.Read(ctx, journal.Beside(s.Info().Path), s, s.Cursor(), journal.Query{Prefix: prefix.text, Takes: prefix.takes, Since: since})
@@ -78,7 +88,7 @@ type changeLine struct {
 
 func (p *program) logVerb() *cobra.Command {
 	const use = "log " + selectionUse
-	f, since, author := &rowsFlags{}, &pointFlag{}, ""
+	f, since, by, author := &rowsFlags{}, &pointFlag{}, "", ""
 	c := p.verb(use, "Print the changes in a fold's journal",
 		`Print the changes that a running fold or a stopped store has in its journal, oldest first: the time, the revision, the
 operation, the key, the old value and the new one, separated by tabs. If the writer has labeled the change, its author
@@ -87,18 +97,21 @@ With --json, print one object per line.`+selectionHelp, 1, &f.json, func(ctx con
 			p.AllowClosedPipe = true
 			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error {
 				prog.paused.Store(true) // reports would mix with the changes
-				return p.printLog(ctx, f, since, author, args)
+				return p.printLog(ctx, f, since, by, author, args)
 			})
 		})
 	c.Args = cli.Args(1, math.MaxInt, "fold "+use)
 	since.add(c, "since", "print only the changes after this `point`")
-	c.Flags().StringVar(&author, "author", "", "print only the changes whose author contains this `text`")
+	addByFlag(c, &by, "print")
+	c.Flags().StringVar(&author, "author", "", "the same as --by `text`; in other commands, --author labels the writes")
 	f.addValueFlags(c)
 	f.commonFlags.add(c, time.Hour)
 	return c
 }
 
-func (p *program) printLog(ctx context.Context, f *rowsFlags, since *pointFlag, author string, args []string) error {
+func (p *program) printLog(
+	ctx context.Context, f *rowsFlags, since *pointFlag, by, author string, args []string,
+) error {
 	var keys keyPrefix
 	tables, err := p.selectKeys(ctx, &keys, f.schema, args)
 	if err != nil {
@@ -121,7 +134,7 @@ func (p *program) printLog(ctx context.Context, f *rowsFlags, since *pointFlag, 
 	}
 	out := bufio.NewWriter(p.Stdout)
 	for _, c := range h.Changes {
-		if !strings.Contains(c.Author, author) {
+		if !journal.AuthorMatches(c.Author, by) || !journal.AuthorMatches(c.Author, author) {
 			continue
 		}
 		text, err := f.formatChange(c, tables, p.Width)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"maps"
 	"math"
 	"slices"
 	"strings"
@@ -29,6 +30,7 @@ type revertFlags struct {
 	values    rowsFlags
 	token     string
 	purged    bool
+	by        string
 }
 
 // revertResult lists the keys of a revert by what happened to them.
@@ -53,6 +55,8 @@ type revertResult struct {
 	Last     uint64   `json:"last,omitempty,string"`
 	// Revived has the restored keys whose rows were deleted.
 	Revived []string `json:"revived,omitempty"`
+	// Authors counts the restored and deleted rows by the authors whose changes are undone. "" stands for no label.
+	Authors map[string]int `json:"authors,omitempty"`
 	// Incomplete gives the reason why some selected rows are not restored.
 	Incomplete string `json:"incomplete,omitempty"`
 
@@ -66,7 +70,10 @@ func (p *program) revertVerb() *cobra.Command {
 		`Write the values that a running fold or a stopped store had at an earlier point to the bucket, and delete the rows that were
 created since. The command shows the difference and asks. Each write is conditional: a row that someone else writes meanwhile
 keeps that value, and is named. Nothing is written if the journal does not cover the point. The exit code is 1 unless
-every selected row is restored.`+selectionHelp, 1, &f.json, func(ctx context.Context, args []string) error {
+every selected row is restored.
+
+--by undoes only one writer's changes, and leaves a row alone that someone else has written since. --author does not
+select: it labels the writes of the revert.`+selectionHelp, 1, &f.json, func(ctx context.Context, args []string) error {
 			if !f.to.set {
 				return cli.Usage("give --to "+pointForms+"; `fold log DIR` shows the changes", "the point to revert to is missing")
 			}
@@ -75,6 +82,9 @@ every selected row is restored.`+selectionHelp, 1, &f.json, func(ctx context.Con
 			}
 			if f.until.set && (f.until.UnixNano == 0) == (f.to.UnixNano == 0) && f.until.Before(protocol.Moment(f.to.Point)) {
 				return cli.Usage("swap them: --to is the earlier point", "--until %s is before --to %s", &f.until, &f.to)
+			}
+			if f.by != "" && f.purged {
+				return cli.Usage("leave out --by", "a purge of the stream has no author")
 			}
 			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error {
 				tables, err := p.selectKeys(ctx, &f.prefix, f.values.schema, args)
@@ -88,6 +98,7 @@ every selected row is restored.`+selectionHelp, 1, &f.json, func(ctx context.Con
 	f.to.add(c, "to", "the `point` whose rows to restore")
 	f.until.add(c, "until", "leave the rows alone that were written after this `point`")
 	c.Flags().BoolVar(&f.purged, "purged", false, "restore only the rows that a purge of the bucket removed after --to")
+	addByFlag(c, &f.by, "undo")
 	f.prefix.add(c)
 	addTokenFlag(c, &f.token)
 	f.addAuthor(c)
@@ -106,7 +117,7 @@ func (p *program) revert(ctx context.Context, f *revertFlags, path string, table
 		return err
 	}
 	x.prog.step("listing the bucket")
-	plan, err := h.Plan(ctx, x.bucket, journal.Selection{Until: f.until.Point, Purged: f.purged})
+	plan, err := h.Plan(ctx, x.bucket, journal.Selection{Until: f.until.Point, Purged: f.purged, By: f.by})
 	if err != nil {
 		return err
 	}
@@ -116,7 +127,7 @@ func (p *program) revert(ctx context.Context, f *revertFlags, path string, table
 	}
 	r := base.with(plan, false)
 	f.prefix.note(slices.Concat(r.Restored, r.Deleted)...)
-	if err := p.checkPrefix(&f.prefix, path, f.points()...); err != nil {
+	if err := p.checkPrefix(&f.prefix, path, f.selection()...); err != nil {
 		return err
 	}
 	var outliving []string
@@ -126,6 +137,7 @@ func (p *program) revert(ctx context.Context, f *revertFlags, path string, table
 		}
 	}
 	p.warnOfKeptTTL(outliving...)
+	p.warnOfOtherAuthors(f, r)
 	if f.dryRun {
 		return p.reportRevert(r, f.difference(plan, tables, len(plan.Steps))+r.text("Would write", f), plan.Err())
 	}
@@ -167,12 +179,31 @@ func (p *program) reportRevert(r *revertResult, text string, incomplete error) e
 	return incomplete
 }
 
-// points returns --to and --until in a form that means the same later.
-func (f *revertFlags) points() []string {
-	if f.until.set {
-		return []string{"--to", f.to.String(), "--until", f.until.String()}
+// warnOfOtherAuthors warns if --author looks like a selection, as it is in fold log, and the revert undoes more.
+func (p *program) warnOfOtherAuthors(f *revertFlags, r *revertResult) {
+	label := strings.TrimSpace(f.author)
+	named := 0
+	for author := range r.Authors {
+		if journal.AuthorMatches(author, label) {
+			named++
+		}
 	}
-	return []string{"--to", f.to.String()}
+	if f.by == "" && 0 < named && named < len(r.Authors) {
+		fmt.Fprintf(p.Stderr, "warning: --author only labels this revert, which undoes the changes of others too; "+
+			"to undo only those of %q, pass it as --by\n", label)
+	}
+}
+
+// selection returns --to, --until and --by in a form that means the same later.
+func (f *revertFlags) selection() []string {
+	args := []string{"--to", f.to.String()}
+	if f.until.set {
+		args = append(args, "--until", f.until.String())
+	}
+	if f.by != "" {
+		args = append(args, "--by", f.by)
+	}
+	return args
 }
 
 // end returns the --until of a second run that spares the writes since the first.
@@ -188,6 +219,7 @@ func (r revertResult) with(plan *journal.Plan, onlyWritten bool) *revertResult {
 	lists := map[protocol.RevertVerdict]*[]string{
 		protocol.RevertLater: &r.Later, protocol.RevertErased: &r.Erased, protocol.RevertExpired: &r.Expired, protocol.RevertRejected: &r.Rejected,
 	}
+	r.Authors = map[string]int{}
 	for _, s := range plan.Steps {
 		switch list := lists[s.Verdict]; {
 		case list != nil:
@@ -203,6 +235,9 @@ func (r revertResult) with(plan *journal.Plan, onlyWritten bool) *revertResult {
 		default:
 			r.Deleted = append(r.Deleted, s.Key)
 		}
+		for _, author := range s.Authors {
+			r.Authors[author]++
+		}
 		if s.Unsure {
 			r.Unsure = append(r.Unsure, s.Key)
 		}
@@ -212,6 +247,25 @@ func (r revertResult) with(plan *journal.Plan, onlyWritten bool) *revertResult {
 }
 
 func (r *revertResult) writes() int { return len(r.Restored) + len(r.Deleted) }
+
+// authors lists the writers whose changes are undone, those with the most rows first.
+func (r *revertResult) authors() string {
+	names := slices.SortedFunc(maps.Keys(r.Authors), func(a, b string) int {
+		return cmp.Or(cmp.Compare(r.Authors[b], r.Authors[a]), cmp.Compare(a, b))
+	})
+	var list []string
+	for _, name := range names[:min(len(names), revertExamples)] {
+		shown := "no label"
+		if name != "" {
+			shown = fmt.Sprintf("%q", name)
+		}
+		list = append(list, fmt.Sprintf("%s (%s)", shown, plural(r.Authors[name], "row")))
+	}
+	if more := len(names) - len(list); more > 0 {
+		list = append(list, fmt.Sprintf("and %d more, which --json names", more))
+	}
+	return strings.Join(list, ", ")
+}
 
 // difference shows the first rows that a plan writes.
 func (f *revertFlags) difference(plan *journal.Plan, tables codecs, limit int) string {
@@ -245,6 +299,9 @@ func (r *revertResult) text(verb string, f *revertFlags) string {
 	} else if f.to.UnixNano == 0 {
 		when = "at revision " + f.to.String()
 	}
+	if f.by != "" {
+		when = fmt.Sprintf("before the changes by %q", f.by)
+	}
 	as := "as they were"
 	if r.writes() == 1 {
 		as = "as it was"
@@ -255,13 +312,19 @@ func (r *revertResult) text(verb string, f *revertFlags) string {
 	if r.Scope != runtime.AllKeys().String() {
 		cli.Line(t, "scope", r.Scope)
 	}
+	cli.Line(t, "authors", r.authors())
 	cli.Line(t, "restored", unlessZero(len(r.Restored), "was overwritten or deleted", "were overwritten or deleted"))
 	if len(r.Revived) > 0 && !f.purged { // others may have deleted them on purpose
 		cli.Line(t, "revived", counted(len(r.Revived), "deleted row comes back", "deleted rows come back")+": "+strings.Join(r.Revived, ", "))
 	}
 	cli.Line(t, "deleted", unlessZero(len(r.Deleted), "was created since", "were created since"))
-	cli.Line(t, "unsure", unlessZero(len(r.Unsure), "of those may be as it was up to 30s earlier, since the node skipped writes; --json names it",
-		"of those may be as they were up to 30s earlier, since the node skipped writes; --json names them"))
+	one, many := "be as it was up to 30s earlier", "be as they were up to 30s earlier"
+	if f.by != "" {
+		one, many = "lose another writer's change too", "lose other writers' changes too"
+	}
+	cli.Line(t, "unsure", unlessZero(len(r.Unsure),
+		"of those may "+one+", since the node skipped writes; --json names it",
+		"of those may "+many+", since the node skipped writes; --json names them"))
 	cli.Line(t, "same", unlessZero(r.Same, "row needs no write, since it has its earlier value", "rows need no write, since they have their earlier values"))
 	left := func(label string, keys []string, one, many string) {
 		if len(keys) > 0 {
@@ -269,7 +332,7 @@ func (r *revertResult) text(verb string, f *revertFlags) string {
 		}
 	}
 	left("later", r.Later, "since someone wrote it later", "since someone wrote them later")
-	if len(r.Later) > 0 && f.until.set {
+	if len(r.Later) > 0 && f.until.set && f.by == "" {
 		cli.Line(t, "hint", "to revert those too, as after a controller's write, leave out --until")
 	}
 	left("erased", r.Erased, "since a purge of the key erased its journal, or a missed write that may have been one",

@@ -17,6 +17,9 @@ type Selection struct {
 	Until protocol.Point
 	// Purged selects only the rows that left the bucket without a marker.
 	Purged bool
+	// By, unless it is empty, selects the changes whose author contains it. It spares the keys that others have
+	// written since. It can't be combined with Purged.
+	By string
 }
 
 // Plan is a revert.
@@ -64,6 +67,10 @@ func (h *History) Plan(ctx context.Context, b kv.Bucket, s Selection) (*Plan, er
 	if s.Purged && len(p.Steps)+p.Same == 0 {
 		return nil, &notCovered{"it has no row that was purged after that point",
 			"try an earlier point or another node; on a bucket that evicts by size, a node keeps purged rows, and fold put-back writes them"}
+	}
+	if s.By != "" && len(p.Steps)+p.Same == 0 {
+		return nil, &notCovered{fmt.Sprintf("it has no change in that range whose author contains %q", s.By),
+			"`fold log DIR` shows the author of each change"}
 	}
 	return p, nil
 }
@@ -138,7 +145,19 @@ func (p *Plan) addStep(key string, k *keyHistory) error {
 		}
 		to = protocol.Point{Revision: changes[0].At.Revision - 1}
 	}
-	first, verdict, unsure := protocol.PlanRevertNear(p.describe(changes, &k.newest), to, until, int64(slack))
+	end, skipped := until, false
+	if p.selection.By != "" {
+		first, last, ok := p.selection.lastRun(changes)
+		if !ok {
+			return nil
+		}
+		to = protocol.Point{Revision: changes[first].At.Revision - 1}
+		end = protocol.Point{Revision: changes[last].At.Revision}
+		skipped = slices.ContainsFunc(changes[first:last+1], func(c *Change) bool { return c.Skip.Open })
+		changes = changes[first:]
+	}
+	first, verdict, unsure := protocol.PlanRevertNear(p.describe(changes, &k.newest), to, end, int64(slack))
+	unsure = unsure || skipped
 	s := &Step{Key: key, Verdict: verdict, Now: k.newest, Unsure: unsure, spared: verdict == protocol.RevertLater}
 	switch {
 	case verdict == protocol.RevertUncovered:
@@ -160,6 +179,7 @@ func (p *Plan) addStep(key string, k *keyHistory) error {
 		s.Verdict = protocol.RevertRejected
 	default:
 		s.Then, s.expires = changes[first].Old, expiry(changes[first], p.Log)
+		s.Authors = authorsOf(changes[first:])
 		p.restoresPurged = p.restoresPurged || stillPurged
 	}
 	p.Steps = append(p.Steps, s)
@@ -174,7 +194,7 @@ func (p *Plan) describe(changes []*Change, newest *Value) []protocol.KeyChange {
 			OldIsCurrent: c.Old.Equal(newest) && (c.Old.Exists || !c.OldRejected), OldRejected: c.OldRejected && !c.Old.Exists,
 			OldExpired: c.Drops && p.tooOld(&c.Old),
 		}
-		if p.selection.Purged { // Err reports the writes that the node missed
+		if p.selection.Purged || p.selection.By != "" { // Err or Step.Unsure reports the writes that the node missed
 			all[i].Skip = protocol.Skip{}
 		}
 	}

@@ -21,6 +21,8 @@ type Step struct {
 	Now, Then Value
 	// Unsure is true if the key may have had a newer value than Then, which the node skipped.
 	Unsure bool
+	// Authors are those of the changes that the step undoes. "" stands for a change without a label.
+	Authors []string
 	// Written is the revision of the write, or 0.
 	Written uint64
 

@@ -39,7 +39,8 @@ func (b *Builder) startRecovering(ctx context.Context) (*Fold, error) {
 		b.reachLog(ctx)
 	}
 	f, err := b.start(ctx)
-	if err != nil { // the record counts this run as a death
+	if err != nil {
+		record.Failed()
 		if cause := ctx.Err(); cause != nil && !errors.Is(err, cause) { // see followContext
 			err = fmt.Errorf("%w: %w", cause, err)
 		}
@@ -48,7 +49,7 @@ func (b *Builder) startRecovering(ctx context.Context) (*Fold, error) {
 	_ = f.OnClose(func() { record.End(record.Before.Closing(f.follower.Status().Hydrated)) }) // nobody else has f yet
 	if err := b.recovery.catchUp(ctx, f); err != nil {
 		if !f.follower.Status().Hydrated {
-			record.End(record.Before.Dying(false))
+			record.Failed()
 		}
 		return nil, errors.Join(fmt.Errorf("start fold of bucket %q: %w", b.name, err), f.Close())
 	}

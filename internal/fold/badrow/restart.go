@@ -17,15 +17,22 @@ import (
 // The catch-up of an ordinary Open usually brings the correction. It does not if the row left the bucket without a
 // marker, if a hook ends the process, or if the program starts at once. So a file beside the store counts these runs.
 //
-// A run ends early if its start fails, or if it ends within 30 s without Close or before it has caught up. After every
-// third early end in a row, or every sixth if the last run had followed the bucket, the next start is a careful one.
-// All others are ordinary, because a careful start can take much longer than a supervisor allows.
+// A run ends early if its start fails, or if it ends within 30 s without Close or before it has caught up. After three
+// early ends in a row the starts are careful, so the first one after a correction succeeds. But care can be what ends a
+// start, as when it takes longer than a supervisor allows. So an ordinary start follows a careful one that was slow or
+// has failed.
 
 const (
 	// early is how long after its start the end of a process counts.
 	early = 30 * time.Second
-	// carefulEvery is the number of early ends before each careful start.
-	carefulEvery = 3
+	// inARow is how many early ends make a loop. Fewer are normal for a killed pod or a short command.
+	inARow = 3
+	// followedEvery is how often a start is careful if the runs follow the bucket. Those usually reach a correction.
+	followedEvery = 6
+	// slowAfter is how long a careful start can take before a supervisor's limit may be what ends it.
+	slowAfter = 2 * time.Second
+	// ordinaryEvery is how often a start is ordinary in any case. Care can also end a start quickly, by its memory.
+	ordinaryEvery = 12
 )
 
 // StartHistory counts the latest runs in a row that ended early.
@@ -36,6 +43,8 @@ type StartHistory struct {
 	Closed int
 	// Followed is true if the last run had caught up before it died, or had applied updates after its start.
 	Followed bool
+	// CareSuspected is true if the last start was careful, and was slow or returned an error.
+	CareSuspected bool
 }
 
 // StartPlan is how a fold starts. The zero value is an ordinary start.
@@ -47,22 +56,25 @@ type StartPlan struct {
 	// Guard keeps replaced values from the hooks, since one may have ended the process.
 	Guard bool
 	// HideLastGood makes Guard also keep back a stored row whose newer value a function of Follow rejects. Most deaths
-	// have nothing to do with such a row, and the table should go on serving it. So only every second careful start
-	// does that.
+	// have nothing to do with such a row, and the table should go on serving it. So only half of the careful starts
+	// do that.
 	HideLastGood bool
 }
 
 // Plan returns how to start after these runs.
 func (h StartHistory) Plan() StartPlan {
 	n := h.Died + h.Closed
-	second := n%(2*carefulEvery) == 0
 	switch {
-	case n == 0, n%carefulEvery != 0, h.Followed && !second:
+	case n < inARow, h.CareSuspected:
 		return StartPlan{}
 	case h.Died == 0:
-		return StartPlan{CatchUp: true}
+		return StartPlan{CatchUp: n%inARow == 0}
+	case h.Followed && n%followedEvery != 0, !h.Followed && n%ordinaryEvery == 0:
+		return StartPlan{}
 	}
-	return StartPlan{CatchUp: true, Audit: true, Guard: true, HideLastGood: second && !h.Followed}
+	// Two in a row of every four, since slow careful starts come only at odd counts, or only at even ones.
+	hides := n%4 == 1 || n%4 == 2
+	return StartPlan{CatchUp: true, Audit: true, Guard: true, HideLastGood: hides && !h.Followed}
 }
 
 // Dying returns the history after one more run, which fails or dies in its start or soon afterwards.
@@ -83,6 +95,8 @@ type StartRecord struct {
 	// Before is the history at the start of this run.
 	Before StartHistory
 
+	slow *time.Timer // nil unless the start is careful
+
 	mu    sync.Mutex
 	path  string // "" once the run's outcome is written, and for a store that has no files
 	timer *time.Timer
@@ -91,8 +105,9 @@ type StartRecord struct {
 const (
 	// fileFormat has a second number that only earlier releases use.
 	fileFormat = "died %d, in start %d, closed %d\n"
-	// followedLine follows if StartHistory.Followed is true. Earlier releases read only the first line.
-	followedLine = "followed\n"
+	// These lines follow for StartHistory.Followed and CareSuspected. Earlier releases need only the first line.
+	followedLine  = "followed\n"
+	suspectedLine = "care suspected\n"
 )
 
 // BeginStart records that a run of the store at path is starting.
@@ -106,30 +121,50 @@ func BeginStart(path string) *StartRecord {
 	var h StartHistory
 	_, err := fmt.Sscanf(string(text), fileFormat, &h.Died, new(int), &h.Closed)
 	if err == nil && min(h.Died, h.Closed) >= 0 {
-		h.Followed = strings.HasSuffix(string(text), followedLine)
+		h.Followed = strings.Contains(string(text), followedLine)
+		h.CareSuspected = strings.Contains(string(text), suspectedLine)
 		r.Before = h
 	}
 	r.write(r.Before.Dying(false))
+	if r.Before.Plan().CatchUp {
+		r.slow = time.AfterFunc(slowAfter, func() { r.add(suspectedLine) })
+	}
 	return r
+}
+
+// Failed records that the start returns an error. Later calls of End have no effect.
+func (r *StartRecord) Failed() {
+	if r.slow != nil {
+		r.slow.Stop()
+		r.add(suspectedLine)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.path = ""
 }
 
 // Started records that the start has returned.
 func (r *StartRecord) Started() {
+	if r.slow != nil {
+		r.slow.Stop()
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.timer = time.AfterFunc(early, func() { r.End(StartHistory{}) })
 }
 
-// Followed records that the run follows the bucket. Call it after Started. It appends to the file, since the program is running and
-// may crash halfway through a rewrite.
-func (r *StartRecord) Followed() {
+// Followed records that the run follows the bucket. Call it after Started.
+func (r *StartRecord) Followed() { r.add(followedLine) }
+
+// add appends a line to the file, since the program is running and may crash halfway through a rewrite.
+func (r *StartRecord) add(line string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.path == "" {
 		return
 	}
 	if f, err := os.OpenFile(r.path, os.O_WRONLY|os.O_APPEND, 0); err == nil {
-		_, _ = f.WriteString(followedLine)
+		_, _ = f.WriteString(line)
 		_ = f.Close()
 	}
 }
@@ -151,10 +186,6 @@ func (r *StartRecord) write(h StartHistory) {
 	case h == StartHistory{}:
 		_ = os.Remove(r.path)
 	default:
-		text := fmt.Appendf(nil, fileFormat, h.Died, 0, h.Closed)
-		if h.Followed {
-			text = append(text, followedLine...)
-		}
-		_ = os.WriteFile(r.path, text, 0o600)
+		_ = os.WriteFile(r.path, fmt.Appendf(nil, fileFormat, h.Died, 0, h.Closed), 0o600)
 	}
 }

@@ -166,8 +166,8 @@ func TestOnlyALoopOfEarlyDeathsDelaysAStartAtOnce(t *testing.T) {
 		want   []time.Duration
 	}{
 		"late deaths":            {down, time.Minute, []time.Duration{0, 0, 0, 0, 0, 0}},
-		"NATS does not answer":   {down, time.Second, []time.Duration{0, 0, 0, noAnswer, 0, 0, noAnswer}},
-		"the rows take long":     {[]kvtest.Fault{slow}, time.Second, []time.Duration{0, 0, 0, limit, 0, 0, limit}},
+		"NATS does not answer":   {down, time.Second, []time.Duration{0, 0, 0, noAnswer, noAnswer}},
+		"the rows take long":     {[]kvtest.Fault{slow}, time.Second, []time.Duration{0, 0, 0, limit, 0, limit, 0}},
 		"each run has caught up": {[]kvtest.Fault{slow}, 22 * time.Second, []time.Duration{0, 0, 0, 0, 0, 0, limit, 0}},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -9,7 +9,7 @@ GENERATED := ':(glob)**/*.pb.go' ':(glob)**/*.fold.go' ':(glob)**/*.connect.go' 
 SCRATCH   := .tmp/generated
 
 # The build tags of the tests that need programs which Go can't build. Vet and staticcheck see those too.
-TAGS      := clients,clouds,monitoring,protoc
+TAGS      := clients,clouds,monitoring,nginx,protoc
 
 # The tables of foldvalidate's tests import a proto file that only a Go module has, so they are generated from an image.
 VALIDATE  := runtime/foldvalidate/internal/validatetest
@@ -268,6 +268,11 @@ test-clients: ## Run the snippets of docs/guides/adopting.md with nats-py, nats.
 protoc: ## Generate a user's workspace with an installed protoc (32 or newer), compile it and run it
 	@command -v "$${PROTOC:-protoc}" >/dev/null || { echo "protoc is not installed; PROTOC can say where it is" >&2; exit 1; }
 	$(GO) test -tags protoc -count 1 -run '^TestProtoc$$' ./cmd/protoc-gen-fold
+
+.PHONY: nginx
+nginx: ## Run the guide's sample of Render against an installed nginx
+	@command -v nginx >/dev/null || { echo "nginx is not installed, or is not in PATH" >&2; exit 1; }
+	$(GO) test -tags nginx -count 1 -run '^TestNginx' ./internal/tools/samples
 
 .PHONY: monitoring
 monitoring: ## Check the metrics, alerts, board and a fold's page (needs prometheus, promtool and chromium); SCREENSHOTS=/dir

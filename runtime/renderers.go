@@ -154,7 +154,7 @@ func (f *Fold) rendered(revision uint64, keys []string, skipWaiting bool) Render
 	for _, r := range s.all {
 		reads := func(key string) bool { return slices.Contains(r.tables, f.sink.table(key)) }
 		concerned := len(keys) == 0 || slices.ContainsFunc(keys, reads)
-		if !concerned || skipWaiting && r.waits.Any() {
+		if !concerned || (skipWaiting && r.waits.Any()) {
 			continue
 		}
 		if serving := r.calls.Serves(want); serving > result.Serving {

@@ -49,7 +49,8 @@ func (singletonError) Error() string {
 // Hint returns advice for the operator.
 func (e singletonError) Hint() string {
 	return fmt.Sprintf("in the bucket's account, add response_type: stream to the service export that covers %q, "+
-		"and reload the server; with nsc, the flag is --response-type Stream", "$JS.API.CONSUMER.MSG.NEXT."+string(e)+".>")
+		"and reload the server; with nsc, the flag is --response-type Stream",
+		"$JS.API.CONSUMER.MSG.NEXT."+string(e)+".>")
 }
 
 // checkExport returns a singletonError if it can prove one, and otherwise nil. A prefix that looks like a domain's

@@ -312,7 +312,9 @@ func (r *revertResult) text(verb string, f *revertFlags) string {
 	if r.Scope != runtime.AllKeys().String() {
 		cli.Line(t, "scope", r.Scope)
 	}
-	cli.Line(t, "authors", r.authors())
+	if unlabeled := len(r.Authors) == 1 && r.Authors[""] > 0; !unlabeled {
+		cli.Line(t, "authors", r.authors())
+	}
 	cli.Line(t, "restored", unlessZero(len(r.Restored), "was overwritten or deleted", "were overwritten or deleted"))
 	if len(r.Revived) > 0 && !f.purged { // others may have deleted them on purpose
 		cli.Line(t, "revived", counted(len(r.Revived), "deleted row comes back", "deleted rows come back")+": "+strings.Join(r.Revived, ", "))

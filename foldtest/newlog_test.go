@@ -144,7 +144,8 @@ func TestOldRevisionsAreRefused(t *testing.T) {
 						w.wantRefused(verb, write())
 					}
 				}
-				if read = w.read(); c.adopts {
+				read = w.read()
+				if c.adopts {
 					testkit.Must(t, w.WaitApplied(w.ctx, read))
 					w.wantRefused("a row that was read during the adoption", w.update(read))
 				}

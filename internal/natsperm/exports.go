@@ -29,8 +29,10 @@ func ExportFor(subject string) string {
 		service, to = m[2]+">", m[0]+">"
 	} else if m := prefixedAPI.FindStringSubmatch(subject); m == nil {
 		return ""
-	} else if service, to = apiPrefix+m[2], m[0]; m[2] != "INFO" {
-		service, to = service+">", to+">"
+	} else if m[2] == "INFO" {
+		service, to = apiPrefix+m[2], m[0]
+	} else {
+		service, to = apiPrefix+m[2]+">", m[0]+">"
 	}
 	return fmt.Sprintf("if the bucket is in another account, that must export the service %q, "+
 		"and this one must import it as %q", service, to)

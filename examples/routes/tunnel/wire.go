@@ -5,6 +5,7 @@ import (
 	"io"
 	"net"
 	"net/http/httputil"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/yamux"
@@ -31,7 +32,7 @@ func newSession(
 	config.EnableKeepAlive = false
 	config.StreamOpenTimeout = 0
 	config.ConnectionWriteTimeout = time.Hour // this one can't be turned off
-	session, err := start(watchedConn{conn}, config)
+	session, err := start(&watchedConn{ReadWriteCloser: conn}, config)
 	if err != nil {
 		return nil, err
 	}
@@ -49,12 +50,27 @@ func newSession(
 }
 
 // A watchedConn closes when a read has waited for maxSilence. The agent's connection has no SetReadDeadline.
-type watchedConn struct{ io.ReadWriteCloser }
+type watchedConn struct {
+	io.ReadWriteCloser
+	silent atomic.Bool
+}
 
-func (c watchedConn) Read(p []byte) (int, error) {
-	timer := time.AfterFunc(maxSilence, func() { _ = c.Close() })
+func (c *watchedConn) Read(p []byte) (int, error) {
+	timer := time.AfterFunc(maxSilence, func() {
+		c.silent.Store(true)
+		_ = c.Close()
+	})
 	n, err := c.ReadWriteCloser.Read(p)
 	if !timer.Stop() {
+		err = errSilent
+	}
+	return n, err
+}
+
+// Write gives the same reason as Read, since yamux reports whichever fails first.
+func (c *watchedConn) Write(p []byte) (int, error) {
+	n, err := c.ReadWriteCloser.Write(p)
+	if err != nil && c.silent.Load() {
 		err = errSilent
 	}
 	return n, err

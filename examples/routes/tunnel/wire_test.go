@@ -111,7 +111,7 @@ func TestOnlySilenceClosesAConnection(t *testing.T) {
 			}
 		}()
 		start := time.Now()
-		n, err := io.Copy(io.Discard, watchedConn{near})
+		n, err := io.Copy(io.Discard, &watchedConn{ReadWriteCloser: near})
 		if took := time.Since(start); n != bytes || !errors.Is(err, errSilent) || took != bytes*gap+maxSilence {
 			t.Errorf("after %v and %d bytes, the connection ends with %v", took, n, err)
 		}

@@ -85,6 +85,7 @@ func (n *nginx) load(ctx context.Context, conf string) error {
 
 // await polls until ten answers in a row have the version, since the old workers accept connections for a moment.
 func (n *nginx) await(ctx context.Context, version string) error {
+	// Real time: if nginx takes longer, Render calls the function again.
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	for inARow := 0; inARow < 10; inARow++ {

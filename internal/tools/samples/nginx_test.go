@@ -112,6 +112,7 @@ func TestNginxKeepsAFileThatItCanStartWith(t *testing.T) {
 func TestNginxThatOnlyGetsTheSignalHasNotLoaded(t *testing.T) {
 	n := startNginx(t)
 	testkit.Must(t, n.master.Signal(syscall.SIGSTOP))
+	// Real time: a stopped master never loads the config.
 	if err := n.load(testkit.Within(t, 2*time.Second), routesTo("a")); err == nil {
 		t.Errorf("load returns nil while nginx serves %q", n.backendOf(t, "shop"))
 	}
@@ -125,6 +126,7 @@ func TestNginxReloadsAreSpaced(t *testing.T) {
 	for range 2 { // neither the first load nor an unchanged config waits
 		testkit.Must(t, n.load(testkit.Context(t), routesTo("a")))
 	}
+	// Real time: the spacing outlasts any machine.
 	err := n.load(testkit.Within(t, 2*time.Second), routesTo("b"))
 	if got := n.backendOf(t, "shop"); err == nil || got != "a" {
 		t.Errorf("load returns %v and nginx serves %q, want it to wait with a", err, got)

@@ -134,7 +134,7 @@ func (w *Write) Step(last Result, now time.Duration) Action {
 	if last != nil {
 		last.applyTo(w, now)
 	}
-	settled := !w.attempts.open || w.proof.absent || w.proof.unmoved && !w.mayCancel(now)
+	settled := !w.attempts.open || w.proof.absent || (w.proof.unmoved && !w.mayCancel(now))
 	switch {
 	case w.stored != 0:
 		return Action{Verb: Done, Outcome: OutcomeStored, Revision: w.stored}
@@ -198,7 +198,9 @@ func (w *Write) mayResend(now time.Duration) bool {
 		return false
 	}
 	arrivesInWindow := now-w.began < w.Window/2 // the other half is for its way to the leader
-	return arrivesInWindow || w.OwnKey && w.attempts.supersededBy(w.expect)
+	// Without the ID, only one message can meet a condition on its own key, provided that all have the same one.
+	sameCondition := w.OwnKey && !w.attempts.mixed && w.attempts.supersededBy(w.expect)
+	return arrivesInWindow || sameCondition
 }
 
 // attempts sums up the refused attempts of a write. The zero value means that none is or will be stored.

@@ -116,6 +116,10 @@ func TestStepsOfAWrite(t *testing.T) {
 			exists, read{Holds: true, Expect: 8, Revision: 8}, waited, stale, read{Revision: 9, Follows: true},
 		}, "key, wait, send, key, info"},
 
+		{"a second condition is not sent again after the window", update, results{
+			exists, read{Holds: true, Expect: 8, Revision: 8}, waited, busy, later{}, waited,
+		}, "key, wait, send, wait, info"},
+
 		{"a put is sent again", put, results{notLeader, waited}, "wait, send"},
 		{"but not after the window", put, results{notLeader, later{}, waited, silent}, "wait, info, unknown"},
 		{"nor without an ID", oldPut, results{notLeader, waited, silent}, "wait, info, unknown"},

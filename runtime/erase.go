@@ -124,11 +124,11 @@ func (k *erasingSink) stageUnmatched(b *follower.Batch, firstTo uint64) {
 	}
 }
 
-// stageLastGood adds the secrets whose last good value the ops remove. That value was still in use at the pass after a
-// missed purge.
+// stageLastGood adds the secrets whose last good value the ops remove or replace. That value was still in use at the
+// pass after a missed purge.
 func (k *erasingSink) stageLastGood(ops []store.Op) {
 	for _, op := range ops {
-		if !layout.DropsWithheld(op) {
+		if !layout.EndsLastGood(k.store, op) {
 			continue
 		}
 		key := store.NATSKey(op.Key)

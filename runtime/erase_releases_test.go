@@ -18,6 +18,7 @@ import (
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/store"
 	"github.com/typedfold/fold/runtime/store/pebblestore"
 )
@@ -170,17 +171,20 @@ func TestAPurgedSecretInAnArtifactReachesNoNewNode(t *testing.T) {
 func TestAPurgedLastGoodValueIsErasedOnceItIsReplaced(t *testing.T) {
 	strict := withSecret
 	strict.options = "max_value_bytes: 40"
-	for _, by := range []string{"a write", "a release"} {
+	for _, by := range []string{"a write", "a write and a rejected one", "a release"} {
 		t.Run(by, func(t *testing.T) {
 			t.Parallel()
 			a, dir := newAdoption(t, "CODEC_PROTO", false), t.TempDir()
+			a.log = kvtest.NewLog(kvtest.Options{Bucket: "test", History: 2}) // so that two writes leave no gap
+			tooLong := rig.ItemProto("a", 1, strings.Repeat("long", 20), 0)
 			start := func(r itemRelease) *rig.FoldRun {
 				return r.start(t, a.codec, rig.Backends[1], dir, a.log, rig.RunOptions{})
 			}
 			a.fill(1)
 			a.log.Set("item.a", rig.ItemProto("a", 1, purgedText, 0))
 			start(strict).End()
-			a.rotate(rig.ItemProto("a", 1, strings.Repeat("long", 20), 0))
+			a.rotate(tooLong)
+			a.log.Set("item.a", tooLong) // displaces the marker
 			l := start(strict)
 			defer func() { l.End() }()
 			a.log.Set("anchor", "") // so that the next write follows no gap
@@ -188,9 +192,17 @@ func TestAPurgedLastGoodValueIsErasedOnceItIsReplaced(t *testing.T) {
 			queue := capability.Of(l.Store).Erasures
 			testkit.Eventually(t, "the pass has ended", func() bool { return !queue.Pending() })
 			a.wantHeld(dir)
-			if by == "a write" {
-				a.log.Set("item.a", rig.ItemProto("a", 1, "good", 0))
-			} else {
+			good := rig.ItemProto("a", 1, "good", 0)
+			switch by {
+			case "a write":
+				a.log.Set("item.a", good)
+			case "a write and a rejected one": // in one commit
+				a.log.Inject(kvtest.Fault{At: kvtest.PointNext, Do: func(log *kvtest.Log) {
+					log.Set("item.a", good)
+					log.Set("item.a", tooLong)
+				}})
+				a.log.Set("anchor", "") // ends the call of Next that is waiting
+			default:
 				l.End()
 				l = start(withSecret)
 			}

@@ -69,6 +69,18 @@ func AcceptedOp(key string, record []byte) store.Op {
 	return store.Op{Key: store.AppendKey(nil, store.SpaceAccepted, key), Value: record, Delete: record == nil}
 }
 
+// EndsLastGood reports whether op may remove or replace the last good record that g has for a key.
+func EndsLastGood(g store.Getter, op store.Op) bool {
+	switch store.Space(op.Key[0]) {
+	case SpaceWithheld:
+		return op.Delete
+	case store.SpaceAccepted:
+		stored, err := Accepted(g, store.NATSKey(op.Key))
+		return err != nil || (stored != nil && !bytes.Equal(stored, op.Value))
+	}
+	return false
+}
+
 // AppendClear appends the ops for a key that is no longer rejected. They remove its rejection and its last good record.
 func AppendClear(ops []store.Op, key string) []store.Op {
 	return append(ops, RejectionOp(key, nil), AcceptedOp(key, nil), DropWithheldOp(key))

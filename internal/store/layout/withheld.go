@@ -28,9 +28,6 @@ func DropWithheldOp(key string) store.Op {
 	return store.Op{Key: store.AppendKey(nil, SpaceWithheld, key), Delete: true}
 }
 
-// DropsWithheld reports whether op is a DropWithheldOp, with which each rejection ends.
-func DropsWithheld(op store.Op) bool { return op.Delete && store.Space(op.Key[0]) == SpaceWithheld }
-
 // Withheld returns a copy of the encoded record that is withheld for a key, or nil.
 func Withheld(g store.Getter, key string) ([]byte, error) {
 	var v store.Value

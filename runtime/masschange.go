@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/fold/churn"
+	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/runtime/kv"
@@ -97,13 +98,18 @@ func (f *Fold) countRows(ctx context.Context) (task.Next, error) {
 	return task.Next{Done: true}, nil
 }
 
+// predates reports whether an update of a batch was written before the store existed.
+func (t *table) predates(b *follower.Batch, u *kv.Update) bool {
+	return t.churn.stats.predates(u.Version.Seq()) || (b.CompletesLoad() && !t.drops() && t.Schema.Owner == nil)
+}
+
 // noteChurn notes an update that replaces old. unmarked is as in churn.Update.
 func (t *table) noteChurn(l *eventLink, old *rowcodec.Row, unmarked bool) {
 	u, removed := l.update, l.event.op.Removes() && !l.update.Rejected
 	if t.churn.journal == nil || !old.Exists || !removed && u.Op != OpPut {
 		return
 	}
-	if t.churn.stats.predates(u.Version.Seq()) {
+	if l.predates {
 		return
 	}
 	update := churn.Update{

@@ -279,6 +279,7 @@ type eventLink struct {
 	// batch is the position of the update's batch in the commit.
 	batch             int
 	injected, retried bool
+	predates          bool // see table.predates
 }
 
 // appendOps appends the ops that follow from the table's row changes. rejected are the keys whose newest value the commit
@@ -300,7 +301,7 @@ func (s *changeSet) appendOps(ops []store.Op, t *table, batches []*follower.Batc
 	for i, b := range batches {
 		for u, e := range t.updates(b) {
 			if k := s.eventsOf(u.Key, keepOld || all && (u.Rejected || t.changesRow(e.op))); k != nil {
-				s.link(k, eventLink{u, e, -1, i, b.Injected(), b.Retried()})
+				s.link(k, eventLink{u, e, -1, i, b.Injected(), b.Retried(), t.predates(b, u)})
 			}
 		}
 	}

@@ -239,7 +239,7 @@ func (s *sinkStats) countEvents(b *follower.Batch, t *table) {
 		rev := u.Version.Seq()
 		if u.Rejected {
 			stats.updates-- // counted with the rejections
-		} else if s.predates(rev) {
+		} else if t.predates(b, u) {
 			t.churn.commit.Loads = true
 		} else if rev == 0 || rev > s.listedTo {
 			stats.removed++

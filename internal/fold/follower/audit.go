@@ -47,6 +47,9 @@ type auditState struct {
 	failures   int  // in a row
 	ended      time.Time
 	worked     time.Duration // how long the last one took, without its waits for the fold
+
+	// ofFirstLoad is true while the evicted updates that the fold lacks are those from before its first load.
+	ofFirstLoad bool
 }
 
 // auditedFold is the fold as one audit uses it. It adds up the audit's waits. A bad row or a full disk can make them
@@ -131,7 +134,7 @@ func (f *Follower) startAudit(e machine.Audit) {
 	f.repairs.startedAt = e.Committed
 	ctx, cancel := context.WithCancel(f.ctx)
 	a.stop = cancel
-	fold := &auditedFold{injector: injector{f: f, audit: a.id}}
+	fold := &auditedFold{injector: injector{f: f, audit: a.id, ofFirstLoad: a.ofFirstLoad}}
 	auditor := f.newRepairer(fold)
 	q := repair.AuditRequest{
 		Cursor: e.Committed, Known: f.log.getIdentity(), Owed: e.PendingAudit, WaitApplied: fold.waitApplied,
@@ -180,6 +183,9 @@ func (f *Follower) audited(in machine.Audited, report *repair.Report) machine.In
 		a.failures = 0
 	}
 	succeeded := in.Err == nil && a.stop != nil
+	if succeeded && in.Settled != 0 {
+		a.ofFirstLoad = false
+	}
 	if !succeeded {
 		a.urgent = a.urgent || a.wasUrgent
 		a.awaited.CompareAndSwap(false, a.wasAwaited)

@@ -35,6 +35,10 @@ func (b *Batch) Injected() bool { return b.injected != nil }
 // Corrects reports whether the batch changes rows of revisions that the fold has passed. A sweep only lets rows expire.
 func (b *Batch) Corrects() bool { return b.injected != nil && !b.injected.sweep }
 
+// CompletesLoad reports whether the batch is from an audit of a fold that lacks only updates which the log had evicted
+// before its first load. Such an audit changes a table that keeps its rows only to supply those, from an artifact.
+func (b *Batch) CompletesLoad() bool { return b.injected != nil && b.injected.ofFirstLoad }
+
 // Retried reports whether the batch only repeats values that the store has; see Config.RetryRejected. It is injected too.
 func (b *Batch) Retried() bool { return b.injected != nil && b.injected.retry }
 

@@ -8,6 +8,7 @@ import (
 	"github.com/typedfold/fold/internal/fold/start"
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/store/layout"
+	"github.com/typedfold/fold/runtime/kv"
 )
 
 func (f *Follower) caughtUp(e machine.CaughtUp) {
@@ -50,6 +51,8 @@ func (f *Follower) checkHydrated() {
 	cursor := f.m.Committed()
 	f.cfg.Logger.Info("fold: hydrated", "cursor", cursor.String())
 	layout.SaveEmpty(f.cfg.Store, capability.Of(f.cfg.Store).Marks, cursor.IsNone())
+	pending, _ := f.m.PendingAudit()
+	f.audits.ofFirstLoad = !f.draft.Resumed && cursor.SeenEvicting && pending.Why&kv.AuditListing != 0
 	if fn := f.cfg.Events.BeforeHydrated; fn != nil {
 		fn()
 	}

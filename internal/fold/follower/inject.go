@@ -16,6 +16,8 @@ type injector struct {
 	audit uint64     // the ID of an audit
 	sweep *openWatch // the watch of a sweep or a retry
 	retry bool
+	// ofFirstLoad is that of auditState when the audit began.
+	ofFirstLoad bool
 }
 
 // injection holds a batch's changes, and the channel on which their sender waits for the commit.
@@ -26,6 +28,8 @@ type injection struct {
 	prepared bool
 	retry    bool
 	done     chan error
+
+	ofFirstLoad bool
 }
 
 func (i *injection) end(err error) {
@@ -39,7 +43,8 @@ func (in injector) Fold(ctx context.Context, changes []repair.Change) error {
 	f := in.f
 	batch := f.pool.get()
 	batch.injected = &injection{
-		changes: changes, retry: in.retry, sweep: in.sweep != nil && !in.retry, done: make(chan error, 1),
+		changes: changes, retry: in.retry, sweep: in.sweep != nil && !in.retry, ofFirstLoad: in.ofFirstLoad,
+		done: make(chan error, 1),
 	}
 	done := batch.injected.done
 	s := machine.Batch{Updates: len(changes), Alone: true}

@@ -28,11 +28,13 @@ type Expiring struct {
 	*testing.T
 	Bucket    *kvtest.Log
 	Artifacts string
+	Journal   runtime.JournalOptions // of the nodes that start from now on
 }
 
 func WithExpiring(t *testing.T, history int, limits kvtest.Limits, test func(*Expiring)) {
 	synctest.Test(t, func(t *testing.T) {
-		test(&Expiring{t, kvtest.NewLog(kvtest.Options{Bucket: "test", History: history, Limits: limits}), t.TempDir()})
+		log := kvtest.NewLog(kvtest.Options{Bucket: "test", History: history, Limits: limits})
+		test(&Expiring{T: t, Bucket: log, Artifacts: t.TempDir()})
 	})
 }
 
@@ -73,7 +75,8 @@ type ExpiringNode struct {
 
 func (e *Expiring) Node(dir, tables string, o runtime.RepairOptions) *ExpiringNode {
 	n := &ExpiringNode{e: e, Dir: dir}
-	b := runtime.NewBuilder(e.Bucket, OpenStore(e, Backends[0], dir), runtime.Options{Logger: Quiet, Repair: o})
+	options := runtime.Options{Logger: Quiet, Repair: o, Journal: e.Journal}
+	b := runtime.NewBuilder(e.Bucket, OpenStore(e, Backends[0], dir), options)
 	var err error
 	if strings.Contains(tables, "Session") {
 		n.sessions, err = ft.RegisterSession(b, ft.WithSessionHooks(ft.SessionHookFuncs{Apply: n.record}))

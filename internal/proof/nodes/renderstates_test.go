@@ -15,8 +15,11 @@ import (
 	lbv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/lb/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/lb/v1/lbv1fold"
 	"github.com/typedfold/fold/internal/testkit/nodetest"
+	"github.com/typedfold/fold/internal/testkit/rig"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
+	"github.com/typedfold/fold/runtime/store"
 )
 
 // The sleeps and the times in this file are those of synctest bubbles.
@@ -127,6 +130,45 @@ func TestRenderWaitsForTheEndOfACatchUp(t *testing.T) {
 			})
 		})
 	}
+}
+
+// lateSnapshots is a store that takes its next snapshot ten seconds late, if late is set.
+type lateSnapshots struct {
+	store.Store
+	late atomic.Bool
+}
+
+func (s *lateSnapshots) Snapshot() (store.Snapshot, error) {
+	if s.late.Swap(false) {
+		time.Sleep(10 * time.Second)
+	}
+	return s.Store.Snapshot()
+}
+
+func TestRenderSkipsASnapshotThatACatchUpHasOvertaken(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBalancer(t)
+		s := &lateSnapshots{Store: rig.OpenStore(t, rig.Backends[0], t.TempDir())}
+		builder := runtime.NewBuilder(b.log, s, runtime.Options{Logger: rig.Quiet})
+		routes := testkit.Value(lbv1fold.RegisterRoute(builder))
+		backends := testkit.Value(lbv1fold.RegisterBackend(builder))
+		f := testkit.Value(builder.Start(t.Context()))
+		defer func() { testkit.Must(t, f.Close()) }()
+		testkit.Must(t, f.WaitHydrated(t.Context()))
+		b.slowDown()
+
+		s.late.Store(true)
+		go f.Render(t.Context(), func(ctx context.Context, snap *runtime.Snapshot) error {
+			route, _, _ := routes.At(snap).Get(ctx, lbv1fold.RouteKey{Host: "shop"})
+			backend, _, err := backends.At(snap).Get(ctx, lbv1fold.BackendKey{Name: route.GetBackend()})
+			b.calls.add(route.GetBackend() + ":" + backend.GetUrl())
+			return err
+		})
+		synctest.Wait()
+		b.moveRoute()
+		time.Sleep(5 * time.Minute)
+		b.calls.want(t, "green:3")
+	})
 }
 
 func TestRenderIsCalledForKeysThatAreWrittenAllTheTime(t *testing.T) {

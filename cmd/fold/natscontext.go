@@ -90,7 +90,7 @@ func readContext(path string, env func(string) string) (c natsContext, err error
 		}
 		return c, fmt.Errorf("%s: %w", path, err)
 	}
-	for _, name := range []string{"nsc", "user_jwt", "socks_proxy", "jetstream_api_prefix", "windows_cert_store"} {
+	for _, name := range []string{"nsc", "user_jwt", "socks_proxy", "windows_cert_store"} {
 		if value, _ := all[name].(string); value != "" {
 			return c, fmt.Errorf("its setting %s is not supported", name)
 		}

@@ -109,6 +109,18 @@ func TestContexts(t *testing.T) {
 	}
 }
 
+func TestAContextGivesTheAPIPrefixUnlessAFlagNamesADomain(t *testing.T) {
+	dir := t.TempDir()
+	writeFile(t, dir, "app.json", `{"jetstream_api_prefix": "JS.data.API"}`)
+	for domain, want := range map[string]string{"": "JS.data.API", "hub": ""} {
+		flags := serverFlags{context: filepath.Join(dir, "app.json"), domain: domain}
+		o, err := flags.options(func(string) string { return "" })
+		if err != nil || o.APIPrefix != want || o.Domain != domain {
+			t.Errorf("prefix %q, domain %q, error %v; want %q, %q and none", o.APIPrefix, o.Domain, err, want, domain)
+		}
+	}
+}
+
 func TestUserWithoutAPasswordIsAToken(t *testing.T) {
 	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{Token: "hidden"})
 	succeeds(t, map[string]string{"NATS_URL": w.srv.URL(), "NATS_USER": "hidden"}, "token", "test")

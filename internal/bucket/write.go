@@ -193,10 +193,10 @@ func (w *Write) remembersID(now time.Duration) bool { return now-w.began < w.Win
 func (w *Write) mayCancel(now time.Duration) bool { return w.remembersID(now) && !w.proof.marked }
 
 // mayResend reports whether at most one of the open attempts and the next one can be stored.
+//
+// Once false, it must stay so while the write seeks a proof. The leader would acknowledge an attempt that follows a
+// marker as a duplicate of that marker.
 func (w *Write) mayResend(now time.Duration) bool {
-	if w.proof.markers > 0 { // the leader would acknowledge the attempt as a duplicate of the marker
-		return false
-	}
 	arrivesInWindow := now-w.began < w.Window/2 // the other half is for its way to the leader
 	// Without the ID, only one message can meet a condition on its own key, provided that all have the same one.
 	sameCondition := w.OwnKey && !w.attempts.mixed && w.attempts.supersededBy(w.expect)

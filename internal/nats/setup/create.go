@@ -244,7 +244,7 @@ func (b *Bucket) createSide(ctx context.Context, k side.Kind) error {
 func (b *Bucket) createData(ctx context.Context, c *config, want Settings) (err error) {
 	if c.Mirror != nil {
 		err = b.createMirror(ctx, *c)
-	} else if want, err = b.fitCluster(ctx, c, want); err == nil {
+	} else if want, err = fitCluster(b.clusterVersions(ctx), c, want); err == nil {
 		_, err = natskv.Open(ctx, b.js, b.name, bucketConfig(c, want))
 	}
 	if err == nil {

@@ -126,8 +126,8 @@ func (b *Bucket) clusterVersions(ctx context.Context) (versions []string) {
 
 // fitCluster returns the settings of a new bucket without the default of batches, if a server of the cluster lacks
 // them. It returns an error if such a server lacks a setting that was asked for.
-func (b *Bucket) fitCluster(ctx context.Context, c *config, want Settings) (Settings, error) {
-	for _, version := range b.clusterVersions(ctx) {
+func fitCluster(versions []string, c *config, want Settings) (Settings, error) {
+	for _, version := range versions {
 		const hint = "leave that flag out, or " + upgrade
 		switch {
 		case c.AllowMsgTTL && before(version, 11, 0):

@@ -1,7 +1,9 @@
 package setup
 
 import (
+	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -10,9 +12,11 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
-// The tests with servers are those of fold bucket, in cmd/fold.
+// Most tests with servers are those of fold bucket, in cmd/fold.
 
 func TestVersions(t *testing.T) {
 	for version, want := range map[string]Level{
@@ -100,6 +104,64 @@ func TestMirrorsOfAReplicatedOrigin(t *testing.T) {
 		got, err := Of(js, "edge").misreadWrites(t.Context(), origin, version)
 		if err != nil || strings.Contains(got, "markers") != want {
 			t.Errorf("a mirror on %s skips %q, with error %v; want markers: %v", version, got, err, want)
+		}
+	}
+}
+
+func TestFixesThatCanChangeTheCreationTimeNeedYes(t *testing.T) {
+	js, _ := jetstream.New(new(nats.Conn))
+	b, roster := Of(js, "edge"), side.Roster.Stream("edge")
+	fix := func(subject, topic string) Finding {
+		mend := func(context.Context) error { return nil }
+		return Finding{Subject: subject, Topic: topic, Hint: b.fixCommand(), mend: mend}
+	}
+	for name, c := range map[string]struct {
+		findings []Finding
+		risky    bool
+	}{
+		"the data":             {[]Finding{fix(b.stream, "full")}, true},
+		"leftover rows":        {[]Finding{fix(b.stream, leftoverTopic)}, false},
+		"the roster":           {[]Finding{fix(roster, "replicas")}, false},
+		"a move of the roster": {[]Finding{fix(roster, "replicas"), fix(roster, "storage")}, true},
+		"the end of a move":    {[]Finding{fix(roster, "complete")}, true},
+	} {
+		for _, yes := range []bool{false, true} {
+			findings := slices.Clone(c.findings)
+			b.guardCreationTime(findings, new(jetstream.StreamInfo), yes) // a single server of version 2.10
+			for _, f := range findings {
+				mends, warns := f.mend != nil, strings.Contains(f.Hint, " --fix --yes")
+				if want := yes || !c.risky; mends != want || warns != c.risky {
+					t.Errorf("%s, confirmed %v: mends %v, warns %v; want %v, %v", name, yes, mends, warns, want, c.risky)
+				}
+			}
+		}
+	}
+}
+
+func TestANewBucketGetsNoTTLsThatOneServerLacks(t *testing.T) {
+	for oldest, want := range map[string]bool{"2.10.27": true, "2.11.0": false} {
+		_, err := fitCluster([]string{"2.12.1", oldest}, &config{AllowMsgTTL: true}, nil)
+		if refused := err != nil; refused != want {
+			t.Errorf("with a server on %s: got %v, want a refusal: %v", oldest, err, want)
+		}
+	}
+}
+
+// The connected server is new, and the domain's servers answer as version 2.10 does.
+func TestADomainThatReportsNoVersionIsOld(t *testing.T) {
+	ctx, nc := testkit.Context(t), testkit.Value(natstest.New(t).Connect())
+	t.Cleanup(nc.Close)
+	testkit.Value(nc.Subscribe("$JS.old.API.>", func(m *nats.Msg) {
+		_ = m.Respond([]byte(`{"cluster":{"name":"c","leader":"a"}}`))
+	}))
+	b := Of(testkit.Value(jetstream.NewWithDomain(nc, "old")), "edge")
+	origin := &jetstream.StreamInfo{Config: config{Replicas: 3, Metadata: map[string]string{"_nats.ver": "2.11.0"}}}
+	for want, err := range map[string]error{
+		"would skip the markers": b.admitMirror(ctx, b, origin),
+		"lacks allow_msg_ttl":    b.checkKnown(ctx, map[string]any{"allow_msg_ttl": true}),
+	} {
+		if !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("got %v, want a refusal with %q", err, want)
 		}
 	}
 }

@@ -180,6 +180,89 @@ func TestARowThatIsOlderThanTheBucketsLimitCanBeRead(t *testing.T) {
 		e, err := site.Get(ctx, "k")
 		return err == nil && len(e.Value) == 900_000
 	})
+	link := s.link(t)
+	testkit.Value(site.Get(ctx, "k"))
+	if now := s.link(t); now != link {
+		t.Errorf("the site's link is connection %d, want %d as before the second read", now, link)
+	}
+}
+
+// inRemoteSplit runs a subtest on a large bucket of another cluster, which puts each consumer on a follower.
+func inRemoteSplit(t *testing.T, name string, test func(*testing.T, *split)) {
+	inSplit(t, name, bothFollow, "", func(t *testing.T, s *split) {
+		s.put(t, "large", strings.Repeat("v", 800_000))
+		s.proxy.remote.Store(true)
+		s.rebind(t)
+		test(t, s)
+	})
+}
+
+func (s *split) wantRead(t *testing.T, key, want string, gets int) {
+	t.Helper()
+	before := s.proxy.count("MSG.GET")
+	e, err := s.writer.Entry(testkit.Context(t), key)
+	if got := s.proxy.count("MSG.GET") - before; err != nil || string(e.Value) != want || got != gets {
+		t.Errorf("read %.10q (%v) with %d STREAM.MSG.GET requests, want %.10q with %d", e.Value, err, got, want, gets)
+	}
+}
+
+func TestReadThroughAConsumer(t *testing.T) {
+	inRemoteSplit(t, "a follower's small value is read again", func(t *testing.T, s *split) {
+		s.put(t, "k", "stale")
+		s.proxy.delay("MSG.NEXT", func() { s.put(t, "k", "current") })
+		s.wantRead(t, "k", "current", 1)
+	})
+	inRemoteSplit(t, "a large value comes from a consumer on the leader", func(t *testing.T, s *split) {
+		current := strings.Repeat("c", 800_000)
+		s.proxy.delay("MSG.NEXT", func() {
+			s.put(t, "large", current)
+			s.proxy.delay("CONSUMER.CREATE", func() { s.proxy.claimsReplicas.Store(nil) })
+		})
+		s.wantRead(t, "large", current, 0)
+		if got := s.proxy.count("MSG.NEXT"); got != 2 {
+			t.Errorf("got %d pulls, want one from the first follower and one from the leader", got)
+		}
+	})
+	for name, reply := range map[string]string{"a lost pull": "", "a reply without a message": "{}"} {
+		inRemoteSplit(t, name+" is no absent key", func(t *testing.T, s *split) {
+			s.proxy.claimsReplicas.Store(nil) // the consumer is on the leader
+			s.proxy.then(editedInfo(t, s.rig, func(i *jetstream.StreamInfo) {
+				i.Cluster, i.State.Subjects = nil, map[string]uint64{"$KV.b.first": 1}
+			}), answer{subject: "MSG.NEXT", reply: reply})
+			s.wantRead(t, "first", "1", 0)
+		})
+	}
+	inRemoteSplit(t, "at the limit of consumers the leader is asked", func(t *testing.T, s *split) {
+		s.proxy.then(answer{subject: "CONSUMER.CREATE", reply: `{"error":{"code":400,"err_code":10026}}`})
+		s.wantRead(t, "first", "1", 1)
+	})
+	inRemoteSplit(t, "a mirror that lags does not show a value's size", func(t *testing.T, s *split) {
+		ctx, origin := testkit.Context(t), &jetstream.ExternalStream{APIPrefix: strings.TrimSuffix(proxyPrefix, ".")}
+		s.proxy.then(answer{subject: "CONSUMER.CREATE"})
+		testkit.Value(s.js.CreateStream(ctx, jetstream.StreamConfig{
+			Name: "KV_m", MaxMsgsPerSubject: 1, Mirror: &jetstream.StreamSource{Name: "KV_b", External: origin},
+		}))
+		testkit.Eventually(t, "the mirror's request is lost", func() bool { return s.proxy.count("CREATE") == 1 })
+		s.writer = testkit.Value(testkit.Value(natskv.Bind(ctx, s.js, "m", natskv.BucketConfig{})).Origin(ctx))
+		s.proxy.delay("MSG.NEXT", func() { s.proxy.claimsReplicas.Store(nil) })
+		s.wantRead(t, "large", strings.Repeat("v", 800_000), 0)
+	})
+}
+
+func TestAUserWithoutConsumersReadsALargeBucket(t *testing.T) {
+	natstest.Virtual(t, func(t *testing.T) {
+		denied := &server.Permissions{Publish: &server.SubjectPermission{Deny: []string{proxyPrefix + "CONSUMER.>"}}}
+		s := newSplit(t, newRig(t, natskv.BucketConfig{}, natstest.Options{Tune: func(o *server.Options) {
+			o.Users, o.NoAuthUser = []*server.User{{Username: "site", Permissions: denied}}, "site"
+		}}), bothFollow)
+		s.put(t, "large", strings.Repeat("v", 800_000))
+		s.put(t, "k", "1")
+		s.proxy.remote.Store(true)
+		s.rebind(t)
+		for range 2 { // the second read remembers the denial
+			s.wantRead(t, "k", "1", 1)
+		}
+	})
 }
 
 func TestSmallValuesAreReadOverALeafLinkWithoutAConsumer(t *testing.T) {

@@ -2,6 +2,7 @@ package natskv_test
 
 import (
 	"errors"
+	"slices"
 	"testing"
 	"time"
 
@@ -67,5 +68,29 @@ func TestAMirrorStandsInForAnOriginWhoseAPIIsNotExported(t *testing.T) {
 		if e, err := bucket.CurrentEntry(ctx, site, "k"); err != nil || e.Version.Seq() != want {
 			t.Errorf("a confirmed read returned revision %v (%v), want %d", e.Version, err, want)
 		}
+	})
+}
+
+// When its link is back, a mirror reports its old lag until the first message arrives.
+func TestAMirrorDoesNotStandInAtItsFirstContactAfterACut(t *testing.T) {
+	natstest.Virtual(t, func(t *testing.T) {
+		ctx, r := testkit.Context(t), newRig(t, natskv.BucketConfig{})
+		origin := &jetstream.StreamSource{Name: "KV_b", External: &jetstream.ExternalStream{APIPrefix: "other.API"}}
+		report := func(active time.Duration) answer {
+			return editedInfo(t, r, func(i *jetstream.StreamInfo) {
+				i.Config.Mirror, i.Mirror = origin, &jetstream.StreamSourceInfo{Name: "KV_b", Active: active}
+			})
+		}
+		cut, contact := report(time.Minute), report(0)
+		p := newProxy(t, r, cut, cut, contact, contact, cut)
+		site := testkit.Value(natskv.Bind(ctx, p.js, "b", natskv.BucketConfig{}))
+		for _, when := range []string{"during the cut", "after a short contact"} {
+			if _, err := site.Origin(ctx); !errors.Is(err, nats.ErrNoResponders) {
+				t.Errorf("%s: got %v, want the error of a mirror that is cut off", when, err)
+			}
+		}
+		p.then(slices.Repeat([]answer{contact}, 20)...)
+		_, err := site.Origin(ctx)
+		wantErr(t, err, nil)
 	})
 }

@@ -31,6 +31,8 @@ type proxy struct {
 	claimsReplicas atomic.Pointer[string]
 	// claimsVersion makes the info report this version of the leader.
 	claimsVersion atomic.Pointer[string]
+	// remote makes an info with claimed replicas name another server as the leader, as behind a leaf node's link.
+	remote atomic.Bool
 }
 
 // delay makes the next request whose subject has this part wait for f before it is forwarded.
@@ -136,6 +138,9 @@ func (p *proxy) withClaimedReplicas(reply []byte) []byte {
 	replicas := p.claimsReplicas.Load()
 	if replicas == nil || !bytes.Contains(reply, []byte("stream_info_response")) {
 		return reply
+	}
+	if p.remote.Load() {
+		reply = streamLeader.ReplaceAll(reply, []byte(`"leader":"remote"`))
 	}
 	reply = bytes.ReplaceAll(reply, []byte(`"num_replicas":1`), []byte(`"num_replicas":3`))
 	return streamLeader.ReplaceAll(reply, []byte(`$0,"replicas":`+*replicas))

@@ -200,6 +200,15 @@ func TestProofOfARefusal(t *testing.T) {
 		s.proxy.delay(anyMarker, func() { s.proxy.then(failedInfo) })
 		wantOnlyUnknown(t, s.putK(t))
 	})
+	inSplit(t, "an idle writer sends no create without a report", oneStopped, "2.11.9", func(t *testing.T, s *split) {
+		time.Sleep(time.Minute)
+		s.proxy.then(failedInfo)
+		_, err := s.writer.Create(testkit.Context(t), "k", []byte("new"), kv.PutOptions{})
+		if err == nil || errors.Is(err, kv.ErrOutcomeUnknown) {
+			t.Errorf("error %v, want that of the report", err)
+		}
+		s.wantHistory(t, "k")
+	})
 	inSplit(t, "a failed report proves nothing", bothFollow, "", func(t *testing.T, s *split) {
 		s.proxy.then(refusedPut, failedInfo)
 		wantOnlyUnknown(t, s.putK(t))

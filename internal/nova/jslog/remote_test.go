@@ -166,3 +166,55 @@ func TestListBehindALeafNode(t *testing.T) {
 		t.Errorf("got %d streams, %v; want %d", len(all), err, streams)
 	}
 }
+
+// Each step of a remote read asks for a consumer. If one fails, the log must not pass for empty.
+func TestAFailedRemoteReadIsNoEmptyLog(t *testing.T) {
+	const (
+		noLeader = `{"error":{"code":503,"err_code":10008}}`
+		none     = `{"num_pending":0}`
+		ended    = `{"num_pending":1}` // and its delivery is no frame
+	)
+	r := newReadable(t)
+	r.write(1)
+	r.log.prefix = "proxy."
+	for name, replies := range map[string][]string{ // "" is the server's own
+		"a refusal": {noLeader}, "a consumer that ends": {ended}, "a frame that is not found again": {"", none},
+	} {
+		sub := testkit.Value(r.nc.Subscribe("proxy.CONSUMER.CREATE.>", func(m *nats.Msg) {
+			reply := replies[0]
+			replies = replies[1:]
+			switch reply {
+			case "":
+				_ = r.nc.PublishRequest("$JS.API."+strings.TrimPrefix(m.Subject, "proxy."), m.Reply, m.Data)
+				return
+			case ended:
+				var request struct{ Config jetstream.ConsumerConfig }
+				_ = json.Unmarshal(m.Data, &request)
+				_ = r.nc.Publish(request.Config.DeliverSubject, nil)
+			}
+			_ = m.Respond([]byte(reply))
+		}))
+		if s, err := r.log.remoteFrame(r.ctx, 0); !Temporary(err) {
+			t.Errorf("%s: got log sequence %d, %v; want a temporary error", name, s.Seq, err)
+		}
+		testkit.Must(t, sub.Unsubscribe())
+	}
+}
+
+func TestALargeFrameThatIsGone(t *testing.T) {
+	r := newReadable(t)
+	f := r.frames()
+	r.write(1)
+	r.read(f, 0, 1)
+	if s, ok, err := f.large(r.ctx); ok || err != nil {
+		t.Fatalf("got log sequence %d, %v, %v; want no frame and no error", s.Seq, ok, err)
+	}
+	r.write(1)
+	r.read(f, 1, 2)
+
+	testkit.Must(t, r.log.stream.Purge(r.ctx))
+	r.write(1)
+	if s, _, err := f.large(r.ctx); !errors.Is(err, ErrFrameGone) {
+		t.Errorf("after a purge: got log sequence %d, %v; want ErrFrameGone", s.Seq, err)
+	}
+}

@@ -134,6 +134,9 @@ func (f *Follower) startAudit(e machine.Audit) {
 	f.repairs.startedAt = e.Committed
 	ctx, cancel := context.WithCancel(f.ctx)
 	a.stop = cancel
+	if missedMore := e.MarkUpTo > f.loadTo; missedMore {
+		a.ofFirstLoad = false
+	}
 	fold := &auditedFold{injector: injector{f: f, audit: a.id, ofFirstLoad: a.ofFirstLoad}}
 	auditor := f.newRepairer(fold)
 	q := repair.AuditRequest{

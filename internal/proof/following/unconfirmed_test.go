@@ -110,6 +110,50 @@ func TestSettlingIsAMassDeleteOnlyOnANodeThatExistedThen(t *testing.T) {
 	})
 }
 
+func TestANewNodeReportsAWipeThatItMissesBeforeItIsSettled(t *testing.T) {
+	for cause, point := range map[string]kvtest.Point{"a slow watch": kvtest.PointNext, "an outage": kvtest.PointOpen} {
+		t.Run(cause, func(t *testing.T) {
+			rig.WithExpiring(t, 1, rig.ByAge, func(e *rig.Expiring) {
+				e.Journal = rig.DayOfJournal
+				healthy := e.Node(e.TempDir(), "Route", runtime.RepairOptions{})
+				const rows = 200
+				for i := range rows {
+					e.Routes(fmt.Sprint("gone", i))
+				}
+				healthy.Export("expired")
+				e.Routes("kept")
+				e.Pass(2 * time.Minute)
+				e.Routes("kept")
+				o := runtime.RepairOptions{Mode: runtime.RepairContinue, Source: silentPeers{e.Source()}}
+				young := e.Node(e.TempDir(), "Route", o)
+				e.Pass(time.Minute)
+				young.WantPending("listing")
+
+				healthy.Close() // so that the other node meets the fault
+				e.Bucket.Inject(kvtest.Fault{At: point, Delay: 3 * time.Minute})
+				e.Routes("kept")
+				if point == kvtest.PointOpen {
+					e.Bucket.LoseWatches()
+				}
+				e.Pass(10 * time.Second)
+				healthy = e.Node(healthy.Dir, "Route", runtime.RepairOptions{})
+				for i := range rows {
+					e.Bucket.Remove(fmt.Sprint("route.t.gone", i))
+				}
+				e.Pass(5 * time.Minute)
+				e.Routes("kept")
+
+				healthy.Export("healthy")
+				e.Pass(time.Minute)
+				young.WantRoutes("kept", "")
+				if got := young.Fold.Status().Tables[0].MassDelete; got == nil || got.Removed != rows {
+					e.Errorf("the node reports the mass delete %+v, want one of %d rows", got, rows)
+				}
+			})
+		})
+	}
+}
+
 // slowSource needs an hour for each download.
 type slowSource struct{ repair.Source }
 

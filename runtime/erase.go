@@ -128,11 +128,11 @@ func (k *erasingSink) stageUnmatched(b *follower.Batch, firstTo uint64) {
 // pass after a missed purge.
 func (k *erasingSink) stageLastGood(ops []store.Op) {
 	for _, op := range ops {
-		if !layout.EndsLastGood(k.store, op) {
+		if !layout.IsOfLastGood(op) {
 			continue
 		}
 		key := store.NATSKey(op.Key)
-		if i := k.secrets.Index(key); i >= 0 {
+		if i := k.secrets.Index(key); i >= 0 && layout.EndsLastGood(k.store, op) {
 			k.stageSecret(i, erase.Row(key))
 		}
 	}

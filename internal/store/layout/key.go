@@ -69,16 +69,19 @@ func AcceptedOp(key string, record []byte) store.Op {
 	return store.Op{Key: store.AppendKey(nil, store.SpaceAccepted, key), Value: record, Delete: record == nil}
 }
 
-// EndsLastGood reports whether op may remove or replace the last good record that g has for a key.
+// IsOfLastGood reports whether op writes or removes the last good record of a key, served or withheld.
+func IsOfLastGood(op store.Op) bool {
+	space := store.Space(op.Key[0])
+	return space == store.SpaceAccepted || space == SpaceWithheld
+}
+
+// EndsLastGood reports whether such an op may remove or replace the record that g has.
 func EndsLastGood(g store.Getter, op store.Op) bool {
-	switch store.Space(op.Key[0]) {
-	case SpaceWithheld:
+	if store.Space(op.Key[0]) == SpaceWithheld {
 		return op.Delete
-	case store.SpaceAccepted:
-		stored, err := Accepted(g, store.NATSKey(op.Key))
-		return err != nil || (stored != nil && !bytes.Equal(stored, op.Value))
 	}
-	return false
+	stored, err := Accepted(g, store.NATSKey(op.Key))
+	return err != nil || (stored != nil && !bytes.Equal(stored, op.Value))
 }
 
 // AppendClear appends the ops for a key that is no longer rejected. They remove its rejection and its last good record.

@@ -20,6 +20,7 @@ import (
 
 	"github.com/typedfold/fold/internal/fold/failure"
 	"github.com/typedfold/fold/internal/fold/task"
+	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/nats/natsdial"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/nats/side"
@@ -275,7 +276,8 @@ func (n *node) beat(ctx context.Context) (reached *jetstream.StreamInfo, err err
 		reached, err = nil, unsubscribed
 	}
 	if n.denied = errors.Is(err, nats.ErrPermissionViolation); n.denied {
-		err = advised{err, "give the NATS user what this prints: fold permissions --role reader,node --bucket " + n.origin.bucket}
+		command := jsapi.PermissionsCommand("reader,node", n.origin.bucket, jsapi.Prefix(n.origin.js))
+		err = advised{err, "give the NATS user what this prints: " + command}
 	}
 	return reached, err
 }

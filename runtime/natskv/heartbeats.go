@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/typedfold/fold/internal/fold/task"
+	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/runtime/kv"
@@ -102,8 +104,10 @@ func (h *heartbeats) beat(ctx context.Context, name string, op kv.BatchOp) (kv.V
 		}
 	}
 	if isFull(err) {
-		hint := fmt.Sprintf("nodes with the role session make room, if they have the rights that `fold permissions --role session --bucket %[1]s` prints; "+
-			"to enlarge the bucket, run with the role owner: fold bucket check %[1]s --fix", h.data)
+		rights := jsapi.PermissionsCommand("session", h.data, h.api.prefix)
+		fix := strings.Trim(h.api.checkCommand(streamPrefix+h.data, "--fix"), "`")
+		hint := "nodes with the role session make room, if they have the rights that `" + rights + "` prints; " +
+			"to enlarge the bucket, run with the role owner: " + fix
 		return v, &fullError{limitError{err, hint}}
 	}
 	return v, err

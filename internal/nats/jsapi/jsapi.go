@@ -66,6 +66,12 @@ func Flags(apiPrefix string) []string {
 	return []string{"--js-api-prefix", word}
 }
 
+// PermissionsCommand returns the call of fold permissions for roles on a bucket that is reached at a prefix of the API.
+func PermissionsCommand(roles, bucket, apiPrefix string) string {
+	words := append([]string{"fold permissions --role", roles, "--bucket", bucket}, Flags(apiPrefix)...)
+	return strings.Join(words, " ")
+}
+
 // Prefix returns the prefix of the API's subjects, with its final dot.
 func Prefix(js jetstream.JetStream) string {
 	switch o := js.Options(); {

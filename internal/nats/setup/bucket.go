@@ -43,6 +43,10 @@ func (b *Bucket) command(verb string, flags ...string) string {
 	return strings.Join(words, " ")
 }
 
+func (b *Bucket) permissionsCommand(role string) string {
+	return jsapi.PermissionsCommand(role, b.name, jsapi.Prefix(b.js))
+}
+
 // fixCommand returns a call of fold bucket check --fix.
 func (b *Bucket) fixCommand(flags ...string) string {
 	return b.command("check", append([]string{"--fix"}, flags...)...)

@@ -112,11 +112,7 @@ func (b *Bucket) PartingConfig(c parting.Config) parting.Config {
 		return p, err
 	}
 	c.Permit = func() string {
-		hint := "give the NATS user also what this prints: fold permissions --role reader --bucket " + root.name
-		if domain := root.domain(); domain != "" {
-			hint += " --domain " + domain
-		}
-		return hint
+		return "give the NATS user also what this prints: " + root.permissionsCommand("reader")
 	}
 	return c
 }

@@ -130,11 +130,7 @@ func (b *Bucket) unchecked(subject, topic string, err error) Finding {
 func (b *Bucket) advice(err error) string {
 	switch {
 	case errors.Is(err, nats.ErrPermissionViolation):
-		hint := "use a NATS user with the permissions that this prints: fold permissions --role owner --bucket " + b.name
-		if domain := b.domain(); domain != "" {
-			hint += " --domain " + domain
-		}
-		return hint
+		return "use a NATS user with the permissions that this prints: " + b.permissionsCommand("owner")
 	case hasCode(err, codeNoFileRoom), hasCode(err, codeNoMemoryRoom):
 		return "give a smaller --max-bytes, or make room in the account and on its servers; each replica may count"
 	case hasCode(err, codeNoPeers), hasCode(err, codeNotClustered):

@@ -276,8 +276,8 @@ func (n *node) beat(ctx context.Context) (reached *jetstream.StreamInfo, err err
 		reached, err = nil, unsubscribed
 	}
 	if n.denied = errors.Is(err, nats.ErrPermissionViolation); n.denied {
-		command := jsapi.PermissionsCommand("reader,node", n.origin.bucket, jsapi.Prefix(n.origin.js))
-		err = advised{err, "give the NATS user what this prints: " + command}
+		err = advised{err, "give the NATS user what this prints: fold permissions --role reader,node --bucket " +
+			n.origin.bucket + jsapi.FlagText(jsapi.Prefix(n.origin.js))}
 	}
 	return reached, err
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/typedfold/fold/internal/fold/task"
@@ -104,10 +103,10 @@ func (h *heartbeats) beat(ctx context.Context, name string, op kv.BatchOp) (kv.V
 		}
 	}
 	if isFull(err) {
-		rights := jsapi.PermissionsCommand("session", h.data, h.api.prefix)
-		fix := strings.Trim(h.api.checkCommand(streamPrefix+h.data, "--fix"), "`")
-		hint := "nodes with the role session make room, if they have the rights that `" + rights + "` prints; " +
-			"to enlarge the bucket, run with the role owner: " + fix
+		hint := fmt.Sprintf("nodes with the role session make room, if they have the rights that "+
+			"`fold permissions --role session --bucket %[1]s` prints; "+
+			"to enlarge the bucket, run with the role owner: fold bucket check %[1]s --fix",
+			h.data+jsapi.FlagText(h.api.prefix))
 		return v, &fullError{limitError{err, hint}}
 	}
 	return v, err

@@ -66,10 +66,12 @@ func Flags(apiPrefix string) []string {
 	return []string{"--js-api-prefix", word}
 }
 
-// PermissionsCommand returns the call of fold permissions for roles on a bucket that is reached at a prefix of the API.
-func PermissionsCommand(roles, bucket, apiPrefix string) string {
-	words := append([]string{"fold permissions --role", roles, "--bucket", bucket}, Flags(apiPrefix)...)
-	return strings.Join(words, " ")
+// FlagText returns Flags as text to append to a command.
+func FlagText(apiPrefix string) string {
+	if flags := Flags(apiPrefix); flags != nil {
+		return " " + strings.Join(flags, " ")
+	}
+	return ""
 }
 
 // Prefix returns the prefix of the API's subjects, with its final dot.

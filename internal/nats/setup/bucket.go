@@ -43,9 +43,8 @@ func (b *Bucket) command(verb string, flags ...string) string {
 	return strings.Join(words, " ")
 }
 
-func (b *Bucket) permissionsCommand(role string) string {
-	return jsapi.PermissionsCommand(role, b.name, jsapi.Prefix(b.js))
-}
+// nameAndFlags returns the bucket's name, followed by the flags with which a command reaches it.
+func (b *Bucket) nameAndFlags() string { return b.name + jsapi.FlagText(jsapi.Prefix(b.js)) }
 
 // fixCommand returns a call of fold bucket check --fix.
 func (b *Bucket) fixCommand(flags ...string) string {

@@ -112,7 +112,8 @@ func (b *Bucket) PartingConfig(c parting.Config) parting.Config {
 		return p, err
 	}
 	c.Permit = func() string {
-		return "give the NATS user also what this prints: " + root.permissionsCommand("reader")
+		return "give the NATS user also what this prints: fold permissions --role reader --bucket " +
+			root.nameAndFlags()
 	}
 	return c
 }

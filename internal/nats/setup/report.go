@@ -130,7 +130,8 @@ func (b *Bucket) unchecked(subject, topic string, err error) Finding {
 func (b *Bucket) advice(err error) string {
 	switch {
 	case errors.Is(err, nats.ErrPermissionViolation):
-		return "use a NATS user with the permissions that this prints: " + b.permissionsCommand("owner")
+		return "use a NATS user with the permissions that this prints: fold permissions --role owner --bucket " +
+			b.nameAndFlags()
 	case hasCode(err, codeNoFileRoom), hasCode(err, codeNoMemoryRoom):
 		return "give a smaller --max-bytes, or make room in the account and on its servers; each replica may count"
 	case hasCode(err, codeNoPeers), hasCode(err, codeNotClustered):

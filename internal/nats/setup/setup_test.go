@@ -131,7 +131,8 @@ func TestFixesThatCanChangeTheCreationTimeNeedYes(t *testing.T) {
 			for _, f := range findings {
 				mends, warns := f.mend != nil, strings.Contains(f.Hint, " --fix --yes")
 				if want := yes || !c.risky; mends != want || warns != c.risky {
-					t.Errorf("%s, confirmed %v: mends %v, warns %v; want %v, %v", name, yes, mends, warns, want, c.risky)
+					t.Errorf("%s, confirmed %v: mends %v, warns %v; want %v, %v",
+						name, yes, mends, warns, want, c.risky)
 				}
 			}
 		}

@@ -283,9 +283,13 @@ func TestServersReplicasAndPlacementFollow(t *testing.T) {
 		a.put("edge-fleet", "a", nodeEntry)
 		ssd := &jetstream.Placement{Tags: []string{"ssd"}}
 		for _, c := range []jetstream.KeyValueConfig{{Bucket: "edge", Replicas: 3, Placement: ssd}, {Bucket: "edge", Replicas: 1}} {
-			testkit.Must(a.t, a.js.DeleteKeyValue(t.Context(), "edge"))
-			a.add(c)
 			ctx := testkit.Context(t)
+			// The stream's server can answer before the meta leader has applied the previous change.
+			testkit.Retry(t, func() error { return a.js.DeleteKeyValue(ctx, "edge") })
+			testkit.Retry(t, func() error {
+				_, err := a.js.CreateKeyValue(ctx, c)
+				return err
+			})
 			testkit.Retry(t, func() error {
 				if err := a.Fix(ctx, side.Roster); err != nil {
 					return err

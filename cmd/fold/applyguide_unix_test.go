@@ -60,19 +60,24 @@ func TestApplyGuide(t *testing.T) {
 		}
 		return string(out)
 	}
-	w.file("first", "Route:\n- {tenant: acme, domain: shop.example, origin: 10.0.0.7:80, enabled: true}\n- {tenant: acme, domain: old.example}\n")
+	w.file("first", "Route:\n- {tenant: acme, domain: shop.example, origin: 10.0.0.7:80}\n"+
+		"- {tenant: acme, domain: old.example}\n")
 	for _, name := range []string{"edge-canary", "edge"} {
 		w.bucket, err = natskv.Open(testkit.Context(t), w.js, name, natskv.BucketConfig{})
 		testkit.Must(w.t, err)
 		joinedNode(t, w.js, name, "a", nil)
 		shell("fold apply -f first --yes --bucket "+name, 0)
 	}
-	shell("fold put Route '{tenant: acme, domain: shop.example, origin: 10.0.0.7:80, enabled: true, healthy: true}'", 0) // as a controller would
+	shell("fold put Route '{tenant: acme, domain: shop.example, origin: 10.0.0.7:80, healthy: true}'", 0) // a status
+	// The reader has the schema of Getting started, whose Route has fewer fields than the example's.
+	start := testkit.Value(os.ReadFile("../../docs/start.md"))
+	w.file("start/routes.proto", string(regexp.MustCompile("(?s)```proto\n(.*?)```").FindSubmatch(start)[1]))
 	before, last := w.values(), ""
 	for _, block := range regexp.MustCompile("(?s)```(\\w+)\n(.*?)```").FindAllStringSubmatch(string(guide), -1) {
 		switch language, text := block[1], block[2]; {
 		case language == "yaml":
 			w.file("routes/acme.yaml", text)
+			shell("fold apply -f routes/ --check --schema start", 0)
 		case language == "protobuf":
 			example, err := os.ReadFile(filepath.Join(schema, "routes/v1/routes.proto"))
 			testkit.Must(w.t, err)

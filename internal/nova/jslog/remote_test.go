@@ -218,3 +218,30 @@ func TestALargeFrameThatIsGone(t *testing.T) {
 		t.Errorf("after a purge: got log sequence %d, %v; want ErrFrameGone", s.Seq, err)
 	}
 }
+
+// lateStream is a stream whose next read of a message times out.
+type lateStream struct {
+	jetstream.Stream
+	timedOut bool
+}
+
+func (s *lateStream) GetMsg(
+	ctx context.Context, seq uint64, o ...jetstream.GetMsgOpt,
+) (*jetstream.RawStreamMsg, error) {
+	if !s.timedOut {
+		s.timedOut = true
+		return nil, nats.ErrTimeout
+	}
+	return s.Stream.GetMsg(ctx, seq, o...)
+}
+
+func TestAReaderContinuesAfterALargeFrameTimesOut(t *testing.T) {
+	r := newReadable(t)
+	f := r.frames()
+	r.write(1)
+	r.log.stream, r.log.retryFor = &lateStream{Stream: r.log.stream}, 0
+	if s, ok, err := f.large(r.ctx); ok || err != nil {
+		t.Fatalf("got log sequence %d, %v, %v; want no frame and no error", s.Seq, ok, err)
+	}
+	r.read(f, 0, 1)
+}

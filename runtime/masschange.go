@@ -98,9 +98,10 @@ func (f *Fold) countRows(ctx context.Context) (task.Next, error) {
 	return task.Next{Done: true}, nil
 }
 
-// predates reports whether an update of a batch was written before the store existed.
+// predates reports whether an update of a batch was written before the store existed. Any audit removes the rows of
+// sessions that the bucket has lost, so in a table with an owner its deletes may be recent.
 func (t *table) predates(b *follower.Batch, u *kv.Update) bool {
-	return t.churn.stats.predates(u.Version.Seq()) || (b.CompletesLoad() && !t.drops() && t.Schema.Owner == nil)
+	return t.churn.stats.predates(u.Version.Seq()) || (b.CompletesLoad() && t.Schema.Owner == nil)
 }
 
 // noteChurn notes an update that replaces old. unmarked is as in churn.Update.

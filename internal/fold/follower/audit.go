@@ -48,8 +48,9 @@ type auditState struct {
 	ended      time.Time
 	worked     time.Duration // how long the last one took, without its waits for the fold
 
-	// ofFirstLoad is true while the evicted updates that the fold lacks are those from before its first load.
-	ofFirstLoad bool
+	// loadDoubt is the revision at which the first load ended, while the only evicted updates that the fold lacks are
+	// from before that. Otherwise it is 0.
+	loadDoubt uint64
 }
 
 // auditedFold is the fold as one audit uses it. It adds up the audit's waits. A bad row or a full disk can make them
@@ -134,10 +135,10 @@ func (f *Follower) startAudit(e machine.Audit) {
 	f.repairs.startedAt = e.Committed
 	ctx, cancel := context.WithCancel(f.ctx)
 	a.stop = cancel
-	if missedMore := e.MarkUpTo > f.loadTo; missedMore {
-		a.ofFirstLoad = false
+	if missedMore := e.MarkUpTo > a.loadDoubt; missedMore {
+		a.loadDoubt = 0
 	}
-	fold := &auditedFold{injector: injector{f: f, audit: a.id, ofFirstLoad: a.ofFirstLoad}}
+	fold := &auditedFold{injector: injector{f: f, audit: a.id, ofFirstLoad: a.loadDoubt != 0}}
 	auditor := f.newRepairer(fold)
 	q := repair.AuditRequest{
 		Cursor: e.Committed, Known: f.log.getIdentity(), Owed: e.PendingAudit, WaitApplied: fold.waitApplied,
@@ -187,7 +188,7 @@ func (f *Follower) audited(in machine.Audited, report *repair.Report) machine.In
 	}
 	succeeded := in.Err == nil && a.stop != nil
 	if succeeded && in.Settled != 0 {
-		a.ofFirstLoad = false
+		a.loadDoubt = 0
 	}
 	if !succeeded {
 		a.urgent = a.urgent || a.wasUrgent

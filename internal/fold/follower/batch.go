@@ -36,7 +36,7 @@ func (b *Batch) Injected() bool { return b.injected != nil }
 func (b *Batch) Corrects() bool { return b.injected != nil && !b.injected.sweep }
 
 // CompletesLoad reports whether the batch is from an audit of a fold that lacks only updates which the log had evicted
-// before its first load. Such an audit changes a table that keeps its rows only to supply those, from an artifact.
+// before its first load. Apart from age-outs and the rows of sessions, such an audit only supplies those updates.
 func (b *Batch) CompletesLoad() bool { return b.injected != nil && b.injected.ofFirstLoad }
 
 // Retried reports whether the batch only repeats values that the store has; see Config.RetryRejected. It is injected too.

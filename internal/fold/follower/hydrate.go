@@ -52,7 +52,9 @@ func (f *Follower) checkHydrated() {
 	f.cfg.Logger.Info("fold: hydrated", "cursor", cursor.String())
 	layout.SaveEmpty(f.cfg.Store, capability.Of(f.cfg.Store).Marks, cursor.IsNone())
 	pending, _ := f.m.PendingAudit()
-	f.audits.ofFirstLoad = !f.draft.Resumed && cursor.SeenEvicting && pending.Why&kv.AuditListing != 0
+	if lacksEvicted := cursor.SeenEvicting && pending.Why&kv.AuditListing != 0; lacksEvicted && !f.draft.Resumed {
+		f.audits.loadDoubt = f.loadTo
+	}
 	if fn := f.cfg.Events.BeforeHydrated; fn != nil {
 		fn()
 	}

@@ -16,7 +16,7 @@ type injector struct {
 	audit uint64     // the ID of an audit
 	sweep *openWatch // the watch of a sweep or a retry
 	retry bool
-	// ofFirstLoad is that of auditState when the audit began.
+	// ofFirstLoad is true if auditState.loadDoubt was set when the audit began.
 	ofFirstLoad bool
 }
 

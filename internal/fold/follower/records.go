@@ -16,10 +16,15 @@ const (
 	metaMirrored = layout.MetaMirrored
 	// metaCaughtUp holds gapChecks.caughtUp in decimal, rounded down to a minute. It is absent while a long absence is unchecked.
 	metaCaughtUp = layout.MetaCaughtUp
+	// metaLoadDoubt holds auditState.loadDoubt in decimal, unless that is 0. Only alerts depend on it.
+	metaLoadDoubt = "load-doubt"
 )
 
 // recordNames are the store's meta records that follow from the follower's state.
-var recordNames = [...]string{store.MetaMirror, metaMirrored, layout.MetaLoading, store.MetaUnmarked, layout.MetaSettled, metaAging, metaCaughtUp}
+var recordNames = [...]string{
+	store.MetaMirror, metaMirrored, layout.MetaLoading, store.MetaUnmarked, layout.MetaSettled, metaAging, metaCaughtUp,
+	metaLoadDoubt,
+}
 
 // records holds their values in that order. "" is none.
 type records [len(recordNames)]string
@@ -59,6 +64,9 @@ func (f *Follower) load() (err error) {
 	if at, err := strconv.ParseInt(stored[metaCaughtUp], 10, 64); err == nil && at <= time.Now().UnixNano() {
 		f.late.caughtUp.Store(at)
 	}
+	if to, err := strconv.ParseUint(stored[metaLoadDoubt], 10, 64); err == nil {
+		f.audits.loadDoubt = to
+	}
 	f.goal = f.loadTo
 	f.draft.Resumed = !f.loading(cursor, f.draft.Settled) || cursor.IsNone() && layout.WasEmpty(s, capability.Of(s).Marks)
 	f.inherited.Mirrored = !cursor.IsNone() && stored[metaMirrored] != f.mirroredAt(cursor)
@@ -83,7 +91,7 @@ func (f *Follower) mirroredAt(cursor kv.Cursor) string {
 // recordsAt returns the records to commit with a cursor and a settled revision.
 func (f *Follower) recordsAt(cursor kv.Cursor, settled uint64) records {
 	doubts := f.m.Doubts()
-	var mirror, mirrored, loading, unmarked, belowCursor string
+	var mirror, mirrored, loading, unmarked, belowCursor, loadDoubt string
 	if f.cfg.Tables.Mirror {
 		mirror = "1"
 	}
@@ -99,7 +107,12 @@ func (f *Follower) recordsAt(cursor kv.Cursor, settled uint64) records {
 	if settled = doubts.LimitSettled(settled); settled < cursor.Revision() {
 		belowCursor = strconv.FormatUint(settled, 10)
 	}
-	return records{mirror, mirrored, loading, unmarked, belowCursor, f.agingRecord(), f.caughtUpRecord(cursor)}
+	if f.audits.loadDoubt != 0 {
+		loadDoubt = strconv.FormatUint(f.audits.loadDoubt, 10)
+	}
+	return records{
+		mirror, mirrored, loading, unmarked, belowCursor, f.agingRecord(), f.caughtUpRecord(cursor), loadDoubt,
+	}
 }
 
 // commitRecords stores the records without waiting for an update. If the watch ends first, the next commit stores them.

@@ -213,7 +213,7 @@ func (f *Follower) repaired(ev repairEnded) machine.Input {
 // noteOutcome keeps the parts of a repair's outcome that the machine does not see.
 func (f *Follower) noteOutcome(out *repair.Outcome, report *repair.Report) {
 	f.countNewLog(out, report)
-	f.audits.ofFirstLoad = false
+	f.audits.loadDoubt = 0
 	if f.loading(f.repairs.startedAt, f.draft.Settled) {
 		f.loadTo = report.Last
 	}

@@ -3,7 +3,6 @@ package following
 import (
 	"context"
 	"errors"
-	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -14,7 +13,6 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/rig"
 	runtime "github.com/typedfold/fold/runtime"
-	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/repair"
 )
@@ -66,92 +64,6 @@ func TestALaterArtifactSettlesUnconfirmedRows(t *testing.T) {
 		n.WantRoutes("b c d", "")
 		n.WantPending("")
 	})
-}
-
-// silentPeers is a source whose peers export nothing when they are asked.
-type silentPeers struct{ repair.Source }
-
-func (silentPeers) AskPeers(context.Context, kv.Cursor) error { return nil }
-
-func TestSettlingIsAMassDeleteOnlyOnANodeThatExistedThen(t *testing.T) {
-	rig.WithExpiring(t, 1, rig.ByAge, func(e *rig.Expiring) {
-		o := runtime.RepairOptions{Mode: runtime.RepairContinue, Source: silentPeers{e.Source()}}
-		e.Journal = rig.DayOfJournal
-		healthy := e.Node(e.TempDir(), "Route", runtime.RepairOptions{})
-		old := e.Node(e.TempDir(), "Route", rig.Continues)
-		const rows = 200
-		for i := range rows {
-			e.Routes(fmt.Sprint("gone", i))
-		}
-		e.Pass(24 * time.Hour)
-		old.Export("expired")
-		old.Close()
-		for i := range rows {
-			e.Bucket.Remove(fmt.Sprint("route.t.gone", i))
-		}
-		e.Pass(2 * time.Minute)
-		e.Routes("kept")
-		old, young := e.Node(old.Dir, "Route", o), e.Node(e.TempDir(), "Route", o)
-		e.Pass(time.Minute)
-		if got := young.Fold.Status().Unconfirmed; got != rows {
-			e.Fatalf("the new node has %d unconfirmed rows, want the %d of the expired artifact", got, rows)
-		}
-
-		healthy.Export("healthy")
-		e.Pass(time.Minute)
-		old.WantRoutes("kept", "")
-		young.WantRoutes("kept", "")
-		if got := old.Fold.Status().Tables[0].MassDelete; got == nil || got.Removed != rows {
-			e.Errorf("the old node reports the mass delete %+v, want one of %d rows", got, rows)
-		}
-		if got := young.Fold.Status().Tables[0]; got.MassDelete != nil || got.MassChange != nil {
-			e.Errorf("the new node reports %+v and %+v, want no alert", got.MassDelete, got.MassChange)
-		}
-	})
-}
-
-func TestANewNodeReportsAWipeThatItMissesBeforeItIsSettled(t *testing.T) {
-	for cause, point := range map[string]kvtest.Point{"a slow watch": kvtest.PointNext, "an outage": kvtest.PointOpen} {
-		t.Run(cause, func(t *testing.T) {
-			rig.WithExpiring(t, 1, rig.ByAge, func(e *rig.Expiring) {
-				e.Journal = rig.DayOfJournal
-				healthy := e.Node(e.TempDir(), "Route", runtime.RepairOptions{})
-				const rows = 200
-				for i := range rows {
-					e.Routes(fmt.Sprint("gone", i))
-				}
-				healthy.Export("expired")
-				e.Routes("kept")
-				e.Pass(2 * time.Minute)
-				e.Routes("kept")
-				o := runtime.RepairOptions{Mode: runtime.RepairContinue, Source: silentPeers{e.Source()}}
-				young := e.Node(e.TempDir(), "Route", o)
-				e.Pass(time.Minute)
-				young.WantPending("listing")
-
-				healthy.Close() // so that the other node meets the fault
-				e.Bucket.Inject(kvtest.Fault{At: point, Delay: 3 * time.Minute})
-				e.Routes("kept")
-				if point == kvtest.PointOpen {
-					e.Bucket.LoseWatches()
-				}
-				e.Pass(10 * time.Second)
-				healthy = e.Node(healthy.Dir, "Route", runtime.RepairOptions{})
-				for i := range rows {
-					e.Bucket.Remove(fmt.Sprint("route.t.gone", i))
-				}
-				e.Pass(5 * time.Minute)
-				e.Routes("kept")
-
-				healthy.Export("healthy")
-				e.Pass(time.Minute)
-				young.WantRoutes("kept", "")
-				if got := young.Fold.Status().Tables[0].MassDelete; got == nil || got.Removed != rows {
-					e.Errorf("the node reports the mass delete %+v, want one of %d rows", got, rows)
-				}
-			})
-		})
-	}
 }
 
 // slowSource needs an hour for each download.

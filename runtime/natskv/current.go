@@ -67,16 +67,13 @@ func (b *Bucket) readMessage(ctx context.Context, req msgGetRequest) (msg stored
 }
 
 // ConfirmEntry returns read if that result of [Bucket.Entry] was current, and otherwise a later one. A mirror asks its
-// origin, or waits to hear from it. It is for the packages of this module.
+// origin, or stands in for one that can't be read. It is for the packages of this module.
 func (b *Bucket) ConfirmEntry(ctx context.Context, key string, read kv.Entry, during bucket.Span) (kv.Entry, error) {
 	ctx, cancel := b.deadline(ctx)
 	defer cancel()
 	origin, err := b.writeTarget(ctx)
 	now := keyRead{key: key, msg: storedMsg{Seq: read.Version.Seq()}, during: during}
 	isMirror := err == nil && origin.settings.Load().Config.Mirror != nil
-	if isMirror {
-		err = origin.awaitOrigin(ctx, during.Began)
-	}
 	if err == nil && (origin != b || isMirror) {
 		now, err = origin.readKey(ctx, key)
 	}

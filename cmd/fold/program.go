@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/spf13/cobra"
 
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/sys/owner"
 	"github.com/typedfold/fold/runtime/artifact/objects"
@@ -44,7 +45,7 @@ var errReported = errors.New("already reported")
 var errSuperseded = errors.New("superseded")
 
 func (p *program) run(ctx context.Context, args []string) int {
-	return p.Run(ctx, p.root(), args, p.fail)
+	return p.Run(bucket.ShortLived(ctx), p.root(), args, p.fail)
 }
 
 func (p *program) root() *cobra.Command {

@@ -199,12 +199,25 @@ type msgGetRequest struct {
 
 // message sends a STREAM.MSG.GET; found is false when there is no such message. Bucket.read says when that is safe.
 func (a api) message(ctx context.Context, stream string, req msgGetRequest) (msg storedMsg, found bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, a.timeout)
+	defer cancel()
+	msg, err = resend(ctx, a, resendEvery, func(ctx context.Context) (storedMsg, error) {
+		return a.messageOnce(ctx, stream, req)
+	})
+	return msg, err == nil && msg.Seq != 0, err
+}
+
+// messageOnce makes one attempt of message. Its result is zero if there is no such message.
+func (a api) messageOnce(ctx context.Context, stream string, req msgGetRequest) (storedMsg, error) {
 	var reply struct {
 		Message storedMsg `json:"message"`
 	}
-	err = a.request(ctx, "STREAM.MSG.GET."+stream, req, &reply)
-	if apiCode(err) == codeNoMessage {
-		return storedMsg{}, false, nil
+	_, err := a.send(ctx, "STREAM.MSG.GET."+stream, req, &reply)
+	switch {
+	case apiCode(err) == codeNoMessage:
+		return storedMsg{}, nil
+	case err == nil && reply.Message.Seq == 0:
+		err = fmt.Errorf("request STREAM.MSG.GET.%s: %w", stream, errUnparsable)
 	}
-	return reply.Message, err == nil, err
+	return reply.Message, err
 }

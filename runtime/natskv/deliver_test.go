@@ -2,15 +2,19 @@ package natskv_test
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"net/url"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/kv"
@@ -110,15 +114,30 @@ func (s *leafSite) count(t *testing.T, f func()) (requests, consumers int) {
 	return requests, consumers
 }
 
-// readsLargeValues reads values up to max_payload in each way that a bucket has.
+// follow watches a bucket, as a node does. await returns once the watch has delivered a version.
+func follow(t *testing.T, b *natskv.Bucket) (await func(kv.Version)) {
+	w := testkit.Value(b.Open(testkit.Context(t), kv.OpenRequest{}))
+	t.Cleanup(func() { _ = w.Close(context.Background()) })
+	return func(v kv.Version) {
+		for arrived := false; !arrived; {
+			d, err := w.Next(testkit.Context(t), kv.Delivery{}, 10, 8<<20)
+			testkit.Must(t, err)
+			arrived = slices.ContainsFunc(d.Updates, func(u kv.Update) bool { return u.Version == v })
+		}
+	}
+}
+
+// readsLargeValues has a node read values up to max_payload in each way that a bucket has.
 func readsLargeValues(t *testing.T, s *leafSite, site *natskv.Bucket) {
 	ctx, link := testkit.Context(t), s.link(t)
 	origin, err := site.Origin(ctx)
 	testkit.Must(t, err)
+	await := follow(t, site)
 	for _, size := range []int{10, 780_000, 790_000, int(s.nc.MaxPayload()), 10} {
 		key, value := fmt.Sprint("k", size), bytes.Repeat([]byte{'v'}, size)
 		v, err := s.hub.Put(ctx, key, value, kv.PutOptions{})
 		testkit.Must(t, err)
+		await(v)
 		want, err := s.hub.Entry(ctx, key)
 		testkit.Must(t, err)
 		for name, read := range map[string]func() (kv.Entry, error){
@@ -167,32 +186,35 @@ func TestNoValueClosesALeafLinkToACluster(t *testing.T) {
 	readsLargeValues(t, s, s.viaDomain(t))
 }
 
-func TestARowThatIsOlderThanTheBucketsLimitCanBeRead(t *testing.T) {
+func TestLargeRowsCloseTheLinkOfAWriterWithoutAWatchOnce(t *testing.T) {
 	t.Parallel()
 	ctx, s := testkit.Context(t), newLeafSite(t, natstest.New(t, hubOptions()), natskv.BucketConfig{})
-	testkit.Value(s.hub.Put(ctx, "k", make([]byte, 900_000), kv.PutOptions{}))
-	js := testkit.Value(jetstream.NewWithDomain(s.nc, "hub"))
-	config := testkit.Value(js.Stream(ctx, "KV_b")).CachedInfo().Config
-	config.MaxMsgSize = 700_000
-	testkit.Value(js.UpdateStream(ctx, config))
+	for _, key := range []string{"a", "b"} {
+		testkit.Value(s.hub.Put(ctx, key, make([]byte, 900_000), kv.PutOptions{}))
+	}
 	site := s.viaDomain(t)
 	testkit.Eventually(t, "the row is read", func() bool { // the first read closes the link
-		e, err := site.Get(ctx, "k")
+		e, err := site.Get(ctx, "a")
 		return err == nil && len(e.Value) == 900_000
 	})
 	link := s.link(t)
-	testkit.Value(site.Get(ctx, "k"))
+	testkit.Value(site.Get(ctx, "a"))
+	testkit.Value(site.Get(ctx, "b"))
 	if now := s.link(t); now != link {
-		t.Errorf("the site's link is connection %d, want %d as before the second read", now, link)
+		t.Errorf("the site's link is connection %d, want %d as after the first read", now, link)
 	}
 }
 
-// inRemoteSplit runs a subtest on a large bucket of another cluster, which puts each consumer on a follower.
+// inRemoteSplit runs a subtest on a large bucket of another cluster, which puts each consumer on a follower. The
+// keys "large", "first" and "k" are known to have been large.
 func inRemoteSplit(t *testing.T, name string, test func(*testing.T, *split)) {
 	inSplit(t, name, bothFollow, "", func(t *testing.T, s *split) {
 		s.put(t, "large", strings.Repeat("v", 800_000))
 		s.proxy.remote.Store(true)
 		s.rebind(t)
+		for _, key := range []string{"large", "first", "k"} {
+			bucket.LargeKeysOf(s.writer).Add(key)
+		}
 		test(t, s)
 	})
 }
@@ -236,16 +258,33 @@ func TestReadThroughAConsumer(t *testing.T) {
 		s.proxy.then(answer{subject: "CONSUMER.CREATE", reply: `{"error":{"code":400,"err_code":10026}}`})
 		s.wantRead(t, "first", "1", 1)
 	})
-	inRemoteSplit(t, "a mirror that lags does not show a value's size", func(t *testing.T, s *split) {
-		ctx, origin := testkit.Context(t), &jetstream.ExternalStream{APIPrefix: strings.TrimSuffix(proxyPrefix, ".")}
-		s.proxy.then(answer{subject: "CONSUMER.CREATE"})
-		testkit.Value(s.js.CreateStream(ctx, jetstream.StreamConfig{
-			Name: "KV_m", MaxMsgsPerSubject: 1, Mirror: &jetstream.StreamSource{Name: "KV_b", External: origin},
+	inRemoteSplit(t, "a consumer with nothing to deliver is no absent key", func(t *testing.T, s *split) {
+		s.proxy.claimsReplicas.Store(nil)
+		s.proxy.then(editedInfo(t, s.rig, func(i *jetstream.StreamInfo) {
+			i.Cluster, i.State.Subjects = nil, map[string]uint64{"$KV.b.k": 1}
 		}))
-		testkit.Eventually(t, "the mirror's request is lost", func() bool { return s.proxy.count("CREATE") == 1 })
-		s.writer = testkit.Value(testkit.Value(natskv.Bind(ctx, s.js, "m", natskv.BucketConfig{})).Origin(ctx))
+		s.proxy.delay("CONSUMER.DELETE", func() { s.put(t, "k", "rewritten") })
+		s.wantRead(t, "k", "rewritten", 0)
+	})
+	inRemoteSplit(t, "a read that outlives its caller is not repeated", func(t *testing.T, s *split) {
+		value := strings.Repeat("v", 800_000)
+		s.put(t, "new", value)
+		s.proxy.then(answer{subject: "MSG.GET"}) // as if it had closed the link
 		s.proxy.delay("MSG.NEXT", func() { s.proxy.claimsReplicas.Store(nil) })
-		s.wantRead(t, "large", strings.Repeat("v", 800_000), 0)
+		_, err := s.writer.Entry(testkit.Within(t, 100*time.Millisecond), "new")
+		wantErr(t, err, context.DeadlineExceeded)
+		testkit.Eventually(t, "the key is known to be large", func() bool {
+			return bucket.LargeKeysOf(s.writer).MayHave("new")
+		})
+	})
+	inRemoteSplit(t, "a lost reply slows down one read", func(t *testing.T, s *split) {
+		s.put(t, "small", "1")
+		s.proxy.then(answer{subject: "MSG.GET"})
+		s.wantRead(t, "small", "1", 2)
+		s.wantRead(t, "small", "1", 1)
+		if got := s.proxy.count("CONSUMER.CREATE"); got != 1 {
+			t.Errorf("two reads created %d consumers, want 1", got)
+		}
 	})
 }
 
@@ -259,6 +298,7 @@ func TestAUserWithoutConsumersReadsALargeBucket(t *testing.T) {
 		s.put(t, "k", "1")
 		s.proxy.remote.Store(true)
 		s.rebind(t)
+		bucket.LargeKeysOf(s.writer).Add("k")
 		for range 2 { // the second read remembers the denial
 			s.wantRead(t, "k", "1", 1)
 		}
@@ -267,31 +307,22 @@ func TestAUserWithoutConsumersReadsALargeBucket(t *testing.T) {
 
 func TestSmallValuesAreReadOverALeafLinkWithoutAConsumer(t *testing.T) {
 	t.Parallel()
+	ctx, s := testkit.Context(t), newLeafSite(t, natstest.New(t, hubOptions()), natskv.BucketConfig{})
+	testkit.Value(s.hub.Put(ctx, "small", make([]byte, 100_000), kv.PutOptions{}))
+	testkit.Value(s.hub.Put(ctx, "large", make([]byte, 900_000), kv.PutOptions{}))
 	for name, c := range map[string]struct {
-		cfg                 natskv.BucketConfig
-		rows                int // of 100 kB
-		requests, consumers int
-	}{
-		"limited values": {cfg: natskv.BucketConfig{MaxValueSize: 700_000}, rows: 10, requests: 1},
-		"small bucket":   {rows: 1, requests: 2},
-		"large bucket":   {rows: 10, requests: 4, consumers: 1},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			ctx, s := testkit.Context(t), newLeafSite(t, natstest.New(t, hubOptions()), c.cfg)
-			for i := range c.rows {
-				_, err := s.hub.Put(ctx, fmt.Sprint("k", i), make([]byte, 100_000), kv.PutOptions{})
-				testkit.Must(t, err)
+		ctx      context.Context
+		requests int
+	}{"a service": {ctx, 1}, "a command": {bucket.ShortLived(ctx), 2}} {
+		site := s.viaDomain(t)
+		bucket.LargeKeysOf(site).Add("large")
+		testkit.Retry(t, func() error { // a read that takes seconds counts as unanswered
+			requests, consumers := s.count(t, func() { testkit.Value(site.Get(c.ctx, "small")) })
+			if requests != c.requests || consumers != 0 {
+				return fmt.Errorf("%s took %d requests and %d consumers, want %d and 0",
+					name, requests, consumers, c.requests)
 			}
-			site := s.viaDomain(t)
-			requests, consumers := s.count(t, func() {
-				_, err := site.Get(ctx, "k0")
-				testkit.Must(t, err)
-			})
-			if requests != c.requests || consumers != c.consumers {
-				t.Fatalf("a read took %d requests and %d consumers, want %d and %d",
-					requests, consumers, c.requests, c.consumers)
-			}
+			return nil
 		})
 	}
 }

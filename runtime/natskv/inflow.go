@@ -7,6 +7,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/runtime/kv"
@@ -85,6 +86,9 @@ func (w *watch) deliverLocked(m *nats.Msg, key string) {
 		w.in.late = late
 		w.in.gapped = w.in.gapped || ack.StreamSeq != w.in.last.rev+1
 		w.in.last = mark{received: ack.ConsumerSeq, rev: ack.StreamSeq, pending: ack.Pending, nano: ack.UnixNano}
+	}
+	if m.Size() > w.largestGet && w.largestGet > 0 {
+		bucket.LargeKeysOf(w.b).Add(key)
 	}
 	if w.exact || w.req.Scope.Contains(key) {
 		if n := len(w.in.updates); n == cap(w.in.updates) { // append grows a large slice by only a quarter

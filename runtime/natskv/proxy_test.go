@@ -31,7 +31,7 @@ type proxy struct {
 	claimsReplicas atomic.Pointer[string]
 	// claimsVersion makes the info report this version of the leader.
 	claimsVersion atomic.Pointer[string]
-	// remote makes an info with claimed replicas name another server as the leader, as behind a leaf node's link.
+	// remote makes the info name another server as the leader, as behind a leaf node's link.
 	remote atomic.Bool
 }
 
@@ -136,11 +136,14 @@ var streamLeader = regexp.MustCompile(`"leader":"[^"]*"`)
 
 func (p *proxy) withClaimedReplicas(reply []byte) []byte {
 	replicas := p.claimsReplicas.Load()
-	if replicas == nil || !bytes.Contains(reply, []byte("stream_info_response")) {
+	if !bytes.Contains(reply, []byte("stream_info_response")) {
 		return reply
 	}
 	if p.remote.Load() {
 		reply = streamLeader.ReplaceAll(reply, []byte(`"leader":"remote"`))
+	}
+	if replicas == nil {
+		return reply
 	}
 	reply = bytes.ReplaceAll(reply, []byte(`"num_replicas":1`), []byte(`"num_replicas":3`))
 	return streamLeader.ReplaceAll(reply, []byte(`$0,"replicas":`+*replicas))

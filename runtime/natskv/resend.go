@@ -30,6 +30,8 @@ const (
 	codeClusterUnavailable = 10008
 )
 
+var errNoAnswer = errors.New("no answer from JetStream")
+
 var errNoQuorum = errors.New("the bucket has no stream leader in contact with a majority of its replicas")
 
 // resend calls try, and again at each interval, until a call returns a result or ctx ends. Earlier calls keep waiting,
@@ -55,7 +57,7 @@ func resend[T any](ctx context.Context, a api, every time.Duration, try func(con
 	calls.Go(call)
 	next := time.NewTimer(every)
 	defer next.Stop()
-	last := result{err: errors.New("no answer from JetStream")}
+	last := result{err: errNoAnswer}
 	for {
 		select {
 		case <-next.C:

@@ -55,7 +55,7 @@ func (b *Bucket) originOf(m *jetstream.StreamSource) (_ *Bucket, err error) {
 		}
 	}
 	origin := bucketOf(js, m.Name, cfg)
-	origin.depth, origin.mirror = b.depth+1, b
+	origin.depth = b.depth + 1
 	return origin, nil
 }
 

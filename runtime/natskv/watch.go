@@ -50,6 +50,8 @@ import (
 
 // watch implements kv.Watch with one consumer.
 type watch struct {
+	largestGet int // see jsapi.LargestGet
+
 	// Fixed once the watch is open.
 	b           *Bucket
 	req         kv.OpenRequest

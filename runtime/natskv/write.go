@@ -134,6 +134,9 @@ func (b *Bucket) admit(ctx context.Context, op *kv.BatchOp) (*Bucket, error) {
 	if err != nil {
 		return nil, err
 	}
+	if !b.api.heartbeats && !b.isSmall(uint64(len(op.Value))) {
+		bucket.LargeKeysOf(b).Add(op.Key)
+	}
 	return b, b.checkWrite(ctx, op.Key, op.Put)
 }
 

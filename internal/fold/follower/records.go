@@ -4,6 +4,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/capability"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
@@ -18,12 +19,14 @@ const (
 	metaCaughtUp = layout.MetaCaughtUp
 	// metaLoadDoubt holds auditState.loadDoubt in decimal, unless that is 0. Only alerts depend on it.
 	metaLoadDoubt = "load-doubt"
+	// metaLargeKeys holds the record of the bucket's LargeKeys, since a resumed watch does not see those rows again.
+	metaLargeKeys = "large-keys"
 )
 
 // recordNames are the store's meta records that follow from the follower's state.
 var recordNames = [...]string{
 	store.MetaMirror, metaMirrored, layout.MetaLoading, store.MetaUnmarked, layout.MetaSettled, metaAging, metaCaughtUp,
-	metaLoadDoubt,
+	metaLoadDoubt, metaLargeKeys,
 }
 
 // records holds their values in that order. "" is none.
@@ -67,6 +70,7 @@ func (f *Follower) load() (err error) {
 	if to, err := strconv.ParseUint(stored[metaLoadDoubt], 10, 64); err == nil {
 		f.audits.loadDoubt = to
 	}
+	bucket.LargeKeysOf(f.cfg.Watcher).Merge(stored[metaLargeKeys])
 	f.goal = f.loadTo
 	f.draft.Resumed = !f.loading(cursor, f.draft.Settled) || cursor.IsNone() && layout.WasEmpty(s, capability.Of(s).Marks)
 	f.inherited.Mirrored = !cursor.IsNone() && stored[metaMirrored] != f.mirroredAt(cursor)
@@ -112,6 +116,7 @@ func (f *Follower) recordsAt(cursor kv.Cursor, settled uint64) records {
 	}
 	return records{
 		mirror, mirrored, loading, unmarked, belowCursor, f.agingRecord(), f.caughtUpRecord(cursor), loadDoubt,
+		bucket.LargeKeysOf(f.cfg.Watcher).Record(),
 	}
 }
 

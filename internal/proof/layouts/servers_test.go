@@ -16,6 +16,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/internal/testkit"
@@ -63,6 +64,7 @@ func newWorld(t *testing.T, l layout, command string) *world {
 	t.Cleanup(w.relay.Close)
 
 	w.createBucket(edge, append([]string{"--with", "fleet,permit"}, l.flags...)...)
+	w.fill()
 	if l.only == nil {
 		w.createBucket(control, "--with", "sessions")
 		w.createBucket(tunnels, "--with", "sessions")
@@ -91,6 +93,16 @@ func (w *world) createBucket(name string, flags ...string) {
 		mirror := []string{"bucket", "create", name, "--mirror-domain", "hub", "--server", w.entry.URL()}
 		_, err := w.fold(testkit.Context(w.t), append(mirror, flags[:2]...)...)
 		testkit.Must(w.t, err)
+	}
+}
+
+// fill gives the bucket edge 2 MB of ordinary rows. A cost that depends on the bucket's size then shows.
+func (w *world) fill() {
+	for i := range 100 {
+		row := route(fmt.Sprint("stock", i), strings.Repeat("x", 20_000))
+		w.retry(func(ctx context.Context) error {
+			return errOf(w.admin.Publish(ctx, "$KV."+edge+".route."+row.Host, testkit.Value(proto.Marshal(row))))
+		})
 	}
 }
 

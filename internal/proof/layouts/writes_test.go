@@ -246,6 +246,19 @@ func largeValue(r *run) error {
 		{"fold wait", func() error { return r.wait("wait", "--bucket", edge) }},
 		{"fold get", func() error { return errOf(r.command("get", "Route", "host=large")) }},
 		{"a new node", func() error { return serves(r.ctx, r.edge().Tables, "large", value) }},
+		{"a restarted node", func() error {
+			dir := r.t.TempDir()
+			if err := r.start(dir); err != nil {
+				return err
+			}
+			r.measured = nil
+			again, err := open(r, r.connect(r.url()), dir, lbv1fold.Edge)
+			if err != nil {
+				return err
+			}
+			_, err = again.Tables.Route.Mutate(r.ctx, key("large"), declineChange)
+			return errors.Join(wantError(err, errDeclined), again.Close())
+		}},
 		{"Sync", func() error {
 			if r.mirrored {
 				return nil

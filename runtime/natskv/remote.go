@@ -1,0 +1,151 @@
+package natskv
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/nats/jsapi"
+	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/internal/natsperm"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// This file chooses how to read one message.
+//
+// STREAM.MSG.GET is one request, and the stream leader answers it. But its reply has the message in base64, so for a
+// row of 800 kB it exceeds the default max_payload, and a leaf node that receives it closes its link. Few buckets have
+// such a row. So a read takes the slow way of deliver.go only if its key has had a large value, or if the same request
+// has gone unanswered.
+
+// readOverdue is when a read counts as unanswered. A leaf node reconnects after a second.
+const readOverdue = 900 * time.Millisecond
+
+// remoteReads is what the reads of a bucket in another cluster have learned.
+type remoteReads struct {
+	// overdue has the latest unanswered requests, by a hash of their key.
+	overdue [64]atomic.Pointer[overdueRead]
+	// surprised is set once such a request has turned out to be for a large message.
+	surprised atomic.Bool
+	// noDirect is set once a direct get has failed. The server logs each one that it denies.
+	noDirect atomic.Bool
+}
+
+type overdueRead struct {
+	req    msgGetRequest
+	leader string
+}
+
+// watchedKeys is the key in natsperm.Local for the large keys that a watch of a subject prefix has seen.
+type watchedKeys string
+
+// read reads one message from the stream leader. found is false if there is none.
+func (b *Bucket) read(ctx context.Context, req msgGetRequest) (msg storedMsg, found bool, err error) {
+	info := b.api.reach.lastInfo()
+	isOwnRecord := b.api.heartbeats || kv.Reserved(strings.TrimPrefix(req.LastFor+req.NextFor, b.prefix)) // and small
+	if isOwnRecord || info == nil || side.Describes(info.Config.Description) || jsapi.Local(b.api.nc, info) {
+		return b.api.message(ctx, b.stream, req)
+	}
+	if err := ctx.Err(); err != nil {
+		return msg, false, err
+	}
+	// The read outlasts its caller. Otherwise callers with short deadlines would never learn why it gets no answer.
+	type result struct {
+		msg storedMsg
+		err error
+	}
+	done := make(chan result, 1)
+	go func() {
+		ctx, release := outlast(ctx, resendEvery)
+		defer release()
+		msg, err := b.readRemote(ctx, req, info)
+		done <- result{msg, err}
+	}()
+	select {
+	case r := <-done:
+		return r.msg, r.err == nil && r.msg.Seq != 0, r.err
+	case <-ctx.Done():
+		return msg, false, b.api.withDialFailure(fmt.Errorf("%w: %w", errNoAnswer, ctx.Err()))
+	}
+}
+
+// readRemote is read for a reply that may cross a leaf node's link. The message is zero if there is none.
+func (b *Bucket) readRemote(ctx context.Context, req msgGetRequest, info *jetstream.StreamInfo) (storedMsg, error) {
+	ctx, cancel := b.deadline(ctx)
+	defer cancel()
+	if b.mayBeLarge(ctx, req, info) {
+		return b.readLarge(ctx, req)
+	}
+	slot := &b.remote.overdue[(xxhash.Sum64String(req.LastFor)+req.Seq)%uint64(len(b.remote.overdue))]
+	var delivering atomic.Bool
+	msg, err := resend(ctx, b.api, resendEvery, func(ctx context.Context) (storedMsg, error) {
+		leader := leaderOf(b.api.reach.lastInfo())
+		if lost := slot.Load(); lost != nil && lost.req == req {
+			if delivering.Swap(true) { // an earlier copy of the request is finding out
+				<-ctx.Done()
+				return storedMsg{}, fmt.Errorf("%w: %w", errNoAnswer, ctx.Err())
+			}
+			defer delivering.Store(false)
+			now, err := b.api.streamInfo(ctx, b.stream)
+			if err != nil {
+				return storedMsg{}, err
+			}
+			if leader = leaderOf(now); leader == lost.leader { // no election explains the silence
+				return b.readLarge(ctx, req)
+			}
+			delivering.Store(false)
+		}
+		defer time.AfterFunc(readOverdue, func() { slot.Store(&overdueRead{req, leader}) }).Stop()
+		return b.api.messageOnce(ctx, b.stream, req)
+	})
+	if lost := slot.Load(); err == nil && lost != nil && lost.req == req {
+		if !b.isSmall(msg.size()) {
+			bucket.LargeKeysOf(b).Add(strings.TrimPrefix(msg.Subject, b.prefix))
+			b.remote.surprised.Store(true)
+		}
+		slot.CompareAndSwap(lost, nil)
+	}
+	return msg, err
+}
+
+// mayBeLarge reports whether there is a reason to expect a large reply to req.
+func (b *Bucket) mayBeLarge(ctx context.Context, req msgGetRequest, info *jetstream.StreamInfo) bool {
+	key := strings.TrimPrefix(req.LastFor, b.prefix) // "" for a read by revision
+	seen, watched := natsperm.Local(b.api.nc).Load(watchedKeys(b.prefix))
+	if bucket.LargeKeysOf(b).MayHave(key) || (watched && seen.(*bucket.LargeKeys).MayHave(key)) {
+		return true
+	}
+	// These clients would otherwise close the link in each run, or for each large row.
+	isCommand := bucket.IsShortLived(ctx) && !b.isSmall(info.State.Bytes)
+	expectsMore := b.remote.surprised.Load() && !watched
+	return (isCommand || expectsMore) && !b.isSmallAtAReplica(ctx, req, info)
+}
+
+// isSmallAtAReplica reports whether a direct get finds a small message or none. Its reply is not in base64, but may
+// come from a replica or a mirror that lags.
+func (b *Bucket) isSmallAtAReplica(ctx context.Context, req msgGetRequest, info *jetstream.StreamInfo) bool {
+	body, err := json.Marshal(req)
+	if err != nil || !info.Config.AllowDirect || b.remote.noDirect.Load() {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, resendEvery)
+	defer cancel()
+	reply, err := b.api.exchange(ctx, &nats.Msg{Subject: b.api.prefix + "DIRECT.GET." + b.stream, Data: body})
+	if err != nil && !errors.Is(err, context.Canceled) {
+		b.remote.noDirect.Store(true)
+	}
+	return err == nil && b.isSmall(uint64(messageSize(reply.Header, reply.Data)))
+}
+
+func (b *Bucket) isSmall(bytes uint64) bool {
+	return bytes <= uint64(jsapi.LargestGet(b.api.nc.MaxPayload()))
+}

@@ -10,14 +10,18 @@ import (
 
 // Local reports whether a stream is on the connection's own server or cluster, so that its replies cross no leaf
 // node's link. It returns false while the connection is down.
+//
+// A hub and a site may give their servers the same names. A hub refuses a leaf node with its own cluster name, though,
+// and a leaf node outside a cluster uses its server name as one. Two sites of one hub may differ only in their domain,
+// which some replies lack.
 func Local(nc *nats.Conn, info *jetstream.StreamInfo) bool {
-	c := info.Cluster
-	if c == nil {
+	c, domain := info.Cluster, nc.ConnectedDomain()
+	otherDomain := info.Domain != "" && domain != "" && info.Domain != domain
+	if c == nil || otherDomain || c.Name != nc.ConnectedClusterName() {
 		return false
 	}
 	sameServer := c.Leader != "" && c.Leader == nc.ConnectedServerName()
-	sameCluster := c.Name != "" && c.Name == nc.ConnectedClusterName()
-	return sameServer || sameCluster
+	return c.Name != "" || sameServer
 }
 
 // replyOverhead is enough for the fields of a STREAM.MSG.GET reply besides the message, with a subject of 4 KiB.

@@ -63,7 +63,7 @@ func (b *budget) dispatch() {
 		p := b.queue[0]
 		share := max(bulkBytes/(b.bulk.requests+len(b.queue)+1), minShare)
 		messages, bytes := p.messages, min(p.bytes, share)
-		if p.nextSize > bytes {
+		if p.nextSize > min(bytes, p.cfg.MaxRequestBytes) {
 			messages, bytes = 1, p.nextSize
 		}
 		if b.bulk.requests > 0 && b.bulk.bytes+bytes > bulkBytes {

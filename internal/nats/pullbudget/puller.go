@@ -1,6 +1,7 @@
 package pullbudget
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,6 +20,8 @@ const (
 	bulkOverdue = 2 * time.Second
 	// sizeSlack allows for subjects and headers that differ between messages of one size.
 	sizeSlack = 256
+	// maxParts keeps the parts of a request well below a consumer's max_waiting, 512 by default.
+	maxParts = 64
 )
 
 // Config names a consumer and its subscription.
@@ -29,6 +32,9 @@ type Config struct {
 	Inbox string
 	// Expires and Heartbeat apply to standing requests. Expires is at least twice Heartbeat.
 	Expires, Heartbeat time.Duration
+	// MaxRequestBytes is the consumer's MaxRequestMaxBytes, or 0. A larger bulk request is sent in several parts at
+	// once. The server refuses the request for a single larger message, which Status leaves to the caller.
+	MaxRequestBytes int
 }
 
 // Puller sends the pull requests of one consumer. The subscription's callback passes it every message on arrival, whether
@@ -43,6 +49,7 @@ type Puller struct {
 	backlog         bool // the server has a message ready
 	nextSize        int  // estimated size of that message
 	sent            uint64
+	pending         uint64 // further messages, as of the last delivery
 	open            *request
 	queued, closed  bool
 	err             error // of a publish, for Pull to return
@@ -53,6 +60,8 @@ type request struct {
 	reply           string
 	pool            *pool
 	messages, bytes int // still to come
+	parts           int // whose last status has not arrived
+	partBytes       int // the size of each
 	delivered       bool
 	overdue         *time.Timer // of a bulk request
 }
@@ -63,6 +72,7 @@ func New(nc *nats.Conn, c Config) *Puller {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.pullers++
+	c.MaxRequestBytes = cmp.Or(c.MaxRequestBytes, math.MaxInt)
 	return &Puller{nc: nc, b: b, cfg: c, maxBatch: math.MaxInt}
 }
 
@@ -90,7 +100,7 @@ func (p *Puller) Delivered(m *nats.Msg, pending uint64) {
 	p.b.mu.Lock()
 	defer p.b.mu.Unlock()
 	size := m.Size()
-	p.backlog, p.nextSize = pending > 0, size+sizeSlack
+	p.backlog, p.pending, p.nextSize = pending > 0, pending, size+sizeSlack
 	r := p.open
 	if r == nil {
 		return
@@ -126,9 +136,15 @@ func (p *Puller) Status(m *nats.Msg) bool {
 		p.maxBatch = limit
 	}
 	if tooLarge && !r.delivered && r.pool == &p.b.bulk {
-		p.nextSize = max(2*r.bytes, minShare)
+		p.nextSize = max(2*r.partBytes, minShare)
 	}
-	p.b.release(p.detach())
+	// A part that uses up its bytes exactly ends without a status, so the bytes are counted as well as the parts.
+	unused, _ := strconv.Atoi(m.Header.Get("Nats-Pending-Bytes")) // 0 in a refusal
+	unused = min(unused, r.bytes)
+	r.pool.bytes -= unused
+	if r.parts, r.bytes = r.parts-1, r.bytes-unused; r.parts == 0 || r.bytes == 0 {
+		p.b.release(p.detach())
+	}
 	return true
 }
 
@@ -169,13 +185,20 @@ func (p *Puller) Close() {
 
 func (p *Puller) sendStanding() {
 	options := fmt.Sprintf(`"expires":%d,"idle_heartbeat":%d`, p.cfg.Expires, p.cfg.Heartbeat)
-	p.send(&p.b.standing, p.messages, min(p.bytes, p.b.standingShare()), options)
+	p.send(&p.b.standing, 1, p.messages, min(p.bytes, p.b.standingShare(), p.cfg.MaxRequestBytes), options)
 }
 
 // sendBulk sets both no_wait and expires. Every supported server then ends the request at the end of the stream once it
 // has delivered something, and does not rely on its count of pending messages, which can lag.
 func (p *Puller) sendBulk(messages, bytes int) {
-	p.send(&p.b.bulk, messages, bytes, fmt.Sprintf(`"expires":%d,"no_wait":true`, bulkExpires))
+	parts := 1
+	if limit := p.cfg.MaxRequestBytes; p.nextSize <= limit && limit < bytes {
+		// A part that gets no message holds its bytes until it expires, so send only those that the backlog needs.
+		backlog, perPart := int(min(p.pending, uint64(messages))), limit/max(p.nextSize, 1)
+		needed := max((backlog+perPart-1)/perPart, 1)
+		parts, bytes = min(needed, bytes/limit, maxParts), limit
+	}
+	p.send(&p.b.bulk, parts, messages/parts, bytes, fmt.Sprintf(`"expires":%d,"no_wait":true`, bulkExpires))
 	r := p.open
 	r.overdue = time.AfterFunc(bulkOverdue, func() {
 		p.afterFlush(func() {
@@ -187,13 +210,21 @@ func (p *Puller) sendBulk(messages, bytes int) {
 	})
 }
 
-func (p *Puller) send(from *pool, messages, bytes int, options string) {
+// send opens a request of one or more parts, each for so many messages and bytes.
+func (p *Puller) send(from *pool, parts, messages, bytes int, options string) {
 	p.sent++
-	p.open = &request{reply: p.cfg.Inbox + "." + strconv.FormatUint(p.sent, 10), pool: from, messages: messages, bytes: bytes}
+	p.open = &request{
+		reply: p.cfg.Inbox + "." + strconv.FormatUint(p.sent, 10), pool: from,
+		messages: parts * messages, bytes: parts * bytes, parts: parts, partBytes: bytes,
+	}
 	from.requests++
-	from.bytes += bytes
+	from.bytes += p.open.bytes
 	body := fmt.Appendf(nil, `{"batch":%d,"max_bytes":%d,%s}`, messages, bytes, options)
-	p.err = p.nc.PublishRequest(p.cfg.Subject, p.open.reply, body)
+	for range parts {
+		if p.err = p.nc.PublishRequest(p.cfg.Subject, p.open.reply, body); p.err != nil {
+			return
+		}
+	}
 }
 
 // detach removes the open request and returns it.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"runtime"
 	"slices"
+	"strconv"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -108,6 +109,36 @@ func TestMessageLargerThanTheBudget(t *testing.T) {
 	var got atomic.Int64
 	r.consume("s.a", false, &got)
 	testkit.Eventually(t, "both messages", func() bool { return got.Load() == 2 })
+}
+
+func TestALimitedConsumerIsAskedInParts(t *testing.T) {
+	const limit = 10_000
+	natstest.Virtual(t, func(t *testing.T) {
+		r := newRig(t, natstest.New(t).Connect)
+		for pending, parts := range map[uint64]int{1: 1, 3: 2, 100: 4} {
+			p := New(r.nc, Config{Subject: "silent", Inbox: r.nc.NewInbox(), MaxRequestBytes: limit})
+			p.Delivered(&nats.Msg{Data: make([]byte, 4000)}, pending)
+			sent := r.nc.Stats().OutMsgs
+			testkit.Must(t, p.Pull(1000, 4*limit))
+			if sent = r.nc.Stats().OutMsgs - sent; sent != uint64(parts) {
+				t.Fatalf("%d pending: got %d parts, want %d", pending, sent, parts)
+			}
+			end := &nats.Msg{Subject: p.open.reply, Header: nats.Header{
+				"Status": {"408"}, "Nats-Pending-Bytes": {strconv.Itoa(limit)},
+			}}
+			p.Delivered(&nats.Msg{Data: make([]byte, limit)}, 0) // ends a part without a status
+			for left := parts - 1; left > 0; left-- {
+				if _, got := r.open(); got != (pool{1, left * limit}) {
+					t.Fatalf("%d pending: got %+v, want one request of %d bytes", pending, got, left*limit)
+				}
+				p.Status(end)
+			}
+			if _, got := r.open(); got != (pool{}) {
+				t.Errorf("%d pending: got %+v after the last part, want no request", pending, got)
+			}
+			p.Close()
+		}
+	})
 }
 
 func TestLostRequestsGiveUpTheirTurn(t *testing.T) {

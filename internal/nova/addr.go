@@ -11,6 +11,9 @@ import (
 	"unicode/utf8"
 )
 
+// MaxFrameBytes bounds a stored frame, whatever max_payload allows. It has room for the largest batch.
+const MaxFrameBytes = MaxBatchBytes + MaxBatchBytes/8
+
 // Limits of the API. MaxBatchBytes applies to the result of BatchBytes.
 const (
 	MaxTokenBytes   = 36

@@ -62,7 +62,7 @@ func TestEveryBatchUpToTheLimitFits(t *testing.T) {
 			fit(message, MaxBatch(message), records, 0, 128)
 		}
 	}
-	whole := nova.MaxBatchBytes + nova.MaxBatchBytes/8
+	whole := nova.MaxFrameBytes
 	for _, headers := range []int{0, 1, 500, 500_000} {
 		for _, records := range []int{1, nova.MaxBatchRecords} {
 			for _, part := range []int{0, 1, 100, 128} {

@@ -136,14 +136,25 @@ func (l *Log) get(ctx context.Context, attempt func() (Stored, error)) (s Stored
 	return s, err
 }
 
+// detail says how much of a frame the caller needs.
+type detail int
+
+const (
+	wholeFrame detail = iota
+	markOnly          // the payload may be left out
+)
+
 // frame returns the first frame at or after seq, or the newest one if seq is 0. Its Seq is 0 when there is none.
-func (l *Log) frame(ctx context.Context, seq uint64) (Stored, error) {
+func (l *Log) frame(ctx context.Context, seq uint64, need detail) (Stored, error) {
 	return l.get(ctx, func() (Stored, error) {
+		if l.fitsGet(largestMessage) {
+			return l.msgGet(ctx, l.record, seq)
+		}
 		switch local, err := l.isLocal(ctx); {
 		case err != nil:
 			return Stored{}, err
 		case !local:
-			return l.remoteFrame(ctx, seq)
+			return l.remoteFrame(ctx, seq, need)
 		}
 		return l.msgGet(ctx, l.record, seq)
 	})

@@ -311,7 +311,7 @@ func (s Stored) Mark() Mark { return Mark{s.Seq, s.Time.UnixNano()} }
 
 // Last returns the newest frame. Its Seq is 0 if there is none.
 func (l *Log) Last(ctx context.Context) (Stored, error) {
-	m, err := l.frame(ctx, 0)
+	m, err := l.frame(ctx, 0, wholeFrame)
 	if err != nil {
 		return m, fmt.Errorf("last frame of %s: %w", l.addr, err)
 	}
@@ -320,7 +320,7 @@ func (l *Log) Last(ctx context.Context) (Stored, error) {
 
 // From returns the first frame at or after a log sequence. Its Seq is 0 if there is none.
 func (l *Log) From(ctx context.Context, seq uint64) (Stored, error) {
-	m, err := l.frame(ctx, max(seq, 1))
+	m, err := l.frame(ctx, max(seq, 1), wholeFrame)
 	if err != nil {
 		return m, fmt.Errorf("frame of %s at log sequence %d: %w", l.addr, seq, err)
 	}

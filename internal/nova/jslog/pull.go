@@ -67,17 +67,16 @@ type inflow struct {
 	allowed  context.Context // ends when the server denies the requests or the subscription
 	unwatch  func()
 	in       chan *nats.Msg
-	maxPull  int // bytes
 
 	mu    sync.Mutex
 	acks  jsapi.AckParser
 	bytes int // of the payloads in the queue
 }
 
-func (l *Log) newInflow(consumer string, maxPull int) (_ *inflow, err error) {
+func (l *Log) newInflow(consumer string, maxRequestBytes int) (_ *inflow, err error) {
 	c := pullbudget.Config{Subject: l.api("CONSUMER.MSG.NEXT", consumer), Inbox: l.nc.NewInbox(), Expires: requestExpires, Heartbeat: heartbeat}
+	c.MaxRequestBytes = maxRequestBytes
 	f := &inflow{consumer: consumer, puller: pullbudget.New(l.nc, c), in: make(chan *nats.Msg, aheadMessages+aheadStatuses)}
-	f.maxPull = maxPull
 	f.allowed, f.unwatch = natsperm.Watch(context.Background(), l.nc, c.Subject, c.Inbox+".*")
 	if f.sub, err = l.nc.Subscribe(c.Inbox+".*", f.arrived); err != nil {
 		f.close()
@@ -116,7 +115,7 @@ func (f *inflow) took(bytes int) {
 
 func (f *inflow) pullLocked() {
 	if len(f.in) <= aheadMessages/2 && f.bytes <= aheadBytes/2 {
-		_ = f.puller.Pull(aheadMessages/2, f.maxPull) // fails only with the connection, which the reader watches
+		_ = f.puller.Pull(aheadMessages/2, aheadBytes/2) // fails only with the connection, which the reader watches
 	}
 }
 

@@ -68,11 +68,13 @@ func (f *Frames) checkLast(ctx context.Context) error {
 	if f.last.Seq == 0 {
 		return nil
 	}
-	found, err := f.l.From(ctx, f.last.Seq)
-	if err == nil && found.Mark() != f.last {
-		err = ErrFrameGone
+	switch found, err := f.l.frame(ctx, f.last.Seq, markOnly); {
+	case err != nil:
+		return fmt.Errorf("frame of %s at log sequence %d: %w", f.l.addr, f.last.Seq, err)
+	case found.Mark() != f.last:
+		return ErrFrameGone
 	}
-	return err
+	return nil
 }
 
 // Next waits for the next frame.
@@ -212,17 +214,15 @@ func (f *Frames) check(ctx context.Context, m *nats.Msg) error {
 // begin creates a consumer that starts at the next frame.
 func (f *Frames) begin(ctx context.Context) error {
 	config := jetstream.ConsumerConfig{DeliverPolicy: jetstream.DeliverByStartSequencePolicy, OptStartSeq: f.next}
-	maxPull := aheadBytes / 2
-	if !jsapi.Local(f.l.nc, f.l.location.Load().info) {
+	if !f.l.fitsGet(largestMessage) && !jsapi.Local(f.l.nc, f.l.location.Load().info) {
 		config.MaxRequestMaxBytes = int(f.l.nc.MaxPayload()) // so no larger frame is delivered
-		maxPull = min(maxPull, config.MaxRequestMaxBytes)
 	}
 	c, err := f.l.newConsumer(ctx, config)
 	if err != nil {
 		return err
 	}
 	f.delivered, f.differs = 0, false
-	f.inflow, err = f.l.newInflow(c.CachedInfo().Name, maxPull)
+	f.inflow, err = f.l.newInflow(c.CachedInfo().Name, config.MaxRequestMaxBytes)
 	return err
 }
 

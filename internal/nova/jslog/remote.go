@@ -14,11 +14,18 @@ import (
 
 	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/natsperm"
+	"github.com/typedfold/fold/internal/nova"
 )
 
 // A log that is not on the connection's own server or cluster may be behind a leaf node's link, which closes if a
 // message exceeds max_payload. STREAM.MSG.GET replies in base64, so its reply can be too large although the frame is
-// not. Such a log's frames are read through consumers, which deliver them as they are stored.
+// not. Such a frame is read through a consumer, which delivers it as it is stored.
+
+// largestMessage bounds the messages that nova stores, with their headers.
+const largestMessage = nova.MaxFrameBytes + headerRoom
+
+// fitsGet reports whether STREAM.MSG.GET can return a message of this size within the connection's max_payload.
+func (l *Log) fitsGet(size uint64) bool { return size <= uint64(jsapi.LargestGet(l.nc.MaxPayload())) }
 
 // location is a stream's info, with the ID of the server that the connection was on when it arrived.
 type location struct {
@@ -57,11 +64,16 @@ func (l *Log) locate(ctx context.Context) error {
 }
 
 // remoteFrame makes one attempt to read the first frame at or after seq, or the newest one if seq is 0. It asks for
-// the frame's size first, since the hub may accept larger messages than the leaf node.
-func (l *Log) remoteFrame(ctx context.Context, seq uint64) (Stored, error) {
+// the frame's size first, which decides how the frame can cross the link.
+func (l *Log) remoteFrame(ctx context.Context, seq uint64, need detail) (Stored, error) {
 	m, at, err := l.deliverOne(ctx, seq, true)
-	if m == nil {
+	switch {
+	case err != nil:
 		return Stored{}, err
+	case m == nil: // a consumer's count of pending messages can lag, so it does not prove that there is no frame
+		return l.msgGet(ctx, l.record, seq)
+	case need == markOnly:
+		return at, nil
 	}
 	size, err := strconv.ParseUint(m.Header.Get(nats.MsgSize), 10, 64)
 	if err != nil {
@@ -76,8 +88,13 @@ func (l *Log) remoteFrame(ctx context.Context, seq uint64) (Stored, error) {
 			Remedy: "give the NATS server that nova connects to the same max_payload as the stream's servers",
 		}
 	}
-	m, s, err := l.deliverOne(ctx, at.Seq, false)
-	if err == nil && m == nil {
+	var s Stored
+	if l.fitsGet(size) {
+		s, err = l.msgGet(ctx, l.record, at.Seq)
+	} else {
+		_, s, err = l.deliverOne(ctx, at.Seq, false)
+	}
+	if err == nil && s.Seq == 0 {
 		err = fmt.Errorf("%w: log sequence %d was not found again", nats.ErrTimeout, at.Seq)
 	}
 	return s, err
@@ -91,7 +108,7 @@ type directConfig struct {
 	Direct bool `json:"direct"`
 }
 
-// deliverOne has the stream leader deliver the frame that remoteFrame describes. m is nil if there is none.
+// deliverOne has the stream leader deliver the frame that remoteFrame describes. m is nil if none is pending.
 func (l *Log) deliverOne(ctx context.Context, seq uint64, headersOnly bool) (m *nats.Msg, s Stored, err error) {
 	config := jetstream.ConsumerConfig{
 		Name: nuid.Next(), DeliverSubject: l.nc.NewInbox() + ".0", FilterSubject: l.record, HeadersOnly: headersOnly,

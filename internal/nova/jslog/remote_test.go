@@ -15,6 +15,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
@@ -36,7 +37,7 @@ func clientOf(t *testing.T, dial func(...nats.Option) (*nats.Conn, error)) *Clie
 }
 
 // leafOf returns a client on a new leaf node of hub. The test fails if the link closes.
-func leafOf(t *testing.T, hub *natstest.Process) *Client {
+func leafOf(t *testing.T, hub *natstest.Process, tune ...func(*server.Options)) *Client {
 	reply, err := http.Get("http://" + hub.MonitorAddr() + "/varz")
 	testkit.Must(t, err)
 	defer func() { _ = reply.Body.Close() }()
@@ -47,6 +48,9 @@ func leafOf(t *testing.T, hub *natstest.Process) *Client {
 		o.ServerName = "site"
 		o.LeafNode.Remotes = []*server.RemoteLeafOpts{{URLs: urls, FirstInfoTimeout: testkit.Patience}}
 		o.LeafNode.ReconnectInterval = time.Hour // so a closed link stays closed
+		for _, f := range tune {
+			f(o)
+		}
 	}})
 	testkit.Eventually(t, "the link is up", func() bool { return natstest.Raw(leaf).NumLeafNodes() == 1 })
 	t.Cleanup(func() {
@@ -117,6 +121,18 @@ func readBehindALeafNode(t *testing.T, hub *natstest.Process, replicas int) {
 		}
 	}
 
+	frames.Close()
+	stored = nil
+	for i := range 40 { // a backlog, which is requested in several parts at once
+		stored = append(stored, store(ctx, t, near, leafPayload/(1+i%13), false))
+	}
+	frames, err = far.Frames(ctx, stored[0].Seq)
+	testkit.Must(t, err)
+	for _, want := range stored {
+		got, err := frames.Next(ctx)
+		same("Next in a backlog", want, got, err)
+	}
+
 	large := store(ctx, t, near, leafPayload+1, true)
 	_, lastErr := far.Last(ctx)
 	_, fromErr := far.From(ctx, large.Seq)
@@ -167,7 +183,7 @@ func TestListBehindALeafNode(t *testing.T) {
 	}
 }
 
-// Each step of a remote read asks for a consumer. If one fails, the log must not pass for empty.
+// Each step of a remote read of a large frame asks for a consumer. If one fails, the log must not pass for empty.
 func TestAFailedRemoteReadIsNoEmptyLog(t *testing.T) {
 	const (
 		noLeader = `{"error":{"code":503,"err_code":10008}}`
@@ -175,7 +191,7 @@ func TestAFailedRemoteReadIsNoEmptyLog(t *testing.T) {
 		ended    = `{"num_pending":1}` // and its delivery is no frame
 	)
 	r := newReadable(t)
-	r.write(1)
+	store(r.ctx, t, r.log, r.log.MaxMessage(), false)
 	r.log.prefix = "proxy."
 	for name, replies := range map[string][]string{ // "" is the server's own
 		"a refusal": {noLeader}, "a consumer that ends": {ended}, "a frame that is not found again": {"", none},
@@ -194,10 +210,81 @@ func TestAFailedRemoteReadIsNoEmptyLog(t *testing.T) {
 			}
 			_ = m.Respond([]byte(reply))
 		}))
-		if s, err := r.log.remoteFrame(r.ctx, 0); !Temporary(err) {
+		if s, err := r.log.remoteFrame(r.ctx, 0, wholeFrame); !Temporary(err) {
 			t.Errorf("%s: got log sequence %d, %v; want a temporary error", name, s.Seq, err)
 		}
 		testkit.Must(t, sub.Unsubscribe())
+	}
+}
+
+func TestNothingPendingIsNoEmptyLog(t *testing.T) {
+	r := newReadable(t)
+	want := store(r.ctx, t, r.log, 100, false)
+	r.log.prefix = "proxy."
+	testkit.Value(r.nc.Subscribe("proxy.CONSUMER.CREATE.>", func(m *nats.Msg) {
+		_ = m.Respond([]byte(`{"num_pending":0}`))
+	}))
+	for _, seq := range []uint64{0, want.Seq} {
+		for _, need := range []detail{wholeFrame, markOnly} {
+			if got, err := r.log.remoteFrame(r.ctx, seq, need); err != nil || got.Mark() != want.Mark() {
+				t.Errorf("from log sequence %d: got %v, %v; want %v", seq, got.Mark(), err, want.Mark())
+			}
+		}
+	}
+}
+
+func TestALeafNodeWithRoomReadsAFrameInOneRequest(t *testing.T) {
+	ctx := testkit.Context(t)
+	hub := natstest.NewProcess(t, natstest.Newest, hubConfig+", max_payload: 8MB")
+	near := testkit.Value(clientOf(t, hub.Connect).Create(ctx, eventsAddr, Config{Memory: true}))
+	want := store(ctx, t, near, largestMessage, true)
+	far := testkit.Value(leafOf(t, hub, func(o *server.Options) { o.MaxPayload = 2 << 20 }).Open(ctx, eventsAddr))
+	sent := far.nc.Stats().OutMsgs
+	got, err := far.Last(ctx)
+	if sent = far.nc.Stats().OutMsgs - sent; err != nil || got.Mark() != want.Mark() || sent != 1 {
+		t.Errorf("got %v, %v after %d requests; want %v after 1", got.Mark(), err, sent, want.Mark())
+	}
+}
+
+func TestServersWithTheSameNameAreNotLocal(t *testing.T) {
+	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
+		for _, jetStream := range []bool{true, false} {
+			ctx := testkit.Context(t)
+			hub := natstest.NewProcess(t, v, hubConfig)
+			near := testkit.Value(clientOf(t, hub.Connect).Create(ctx, eventsAddr, Config{Memory: true}))
+			site := leafOf(t, hub, func(o *server.Options) {
+				o.ServerName = near.nc.ConnectedServerName()
+				if !jetStream {
+					o.JetStream, o.JetStreamDomain = false, ""
+				}
+			})
+			info := testkit.Value(site.lookUp(ctx, near.name)).CachedInfo()
+			if atHub, atSite := jsapi.Local(near.nc, info), jsapi.Local(site.nc, info); !atHub || atSite {
+				t.Fatalf("the hub's stream is local at the hub: %v, at the site: %v; want true, false", atHub, atSite)
+			}
+			if !jetStream {
+				continue
+			}
+			own := testkit.Value(jetstream.New(site.nc))
+			s := testkit.Value(own.CreateStream(ctx, jetstream.StreamConfig{Name: "own"}))
+			if info = testkit.Value(s.Info(ctx)); !jsapi.Local(site.nc, info) {
+				t.Errorf("the site's own stream, in %+v, is not local; want local", info.Cluster)
+			}
+			if info.Domain = "other"; jsapi.Local(site.nc, info) {
+				t.Error("a stream of a cluster with the same name in another domain is local; want remote")
+			}
+		}
+	})
+}
+
+func TestALargeFrameDirectlyAfterAnother(t *testing.T) {
+	r := newReadable(t)
+	f := r.frames()
+	for range 2 {
+		want := store(r.ctx, t, r.log, r.log.MaxMessage(), false)
+		if got, ok, err := f.large(r.ctx); !ok || err != nil || got.Mark() != want.Mark() {
+			t.Fatalf("got %v, %v, %v; want %v", got.Mark(), ok, err, want.Mark())
+		}
 	}
 }
 

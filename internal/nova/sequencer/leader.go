@@ -315,7 +315,7 @@ func CheckBatch(b *frame.Batch, maxMessage int) error {
 }
 
 // frameLimit returns the largest frame for a log with the given message limit.
-func frameLimit(maxMessage int) int { return min(maxMessage, nova.MaxBatchBytes+nova.MaxBatchBytes/8) }
+func frameLimit(maxMessage int) int { return min(maxMessage, nova.MaxFrameBytes) }
 
 // Append submits a batch and waits for its result. If ctx is done first, the batch may still be stored.
 func (l *Leader) Append(ctx context.Context, a Append) (Result, error) {

@@ -131,7 +131,7 @@ func (p *Puller) Status(m *nats.Msg) bool {
 	if r == nil || r.reply != m.Subject {
 		return true
 	}
-	p.backlog = tooLarge
+	p.backlog = tooLarge || (completed && p.pending > 0)
 	if limit > 0 {
 		p.maxBatch = limit
 	}
@@ -197,8 +197,11 @@ func (p *Puller) sendBulk(messages, bytes int) {
 		backlog, perPart := int(min(p.pending, uint64(messages))), limit/max(p.nextSize, 1)
 		needed := max((backlog+perPart-1)/perPart, 1)
 		parts, bytes = min(needed, bytes/limit, maxParts), limit
+		if parts > 1 { // the server refuses a part if the earlier ones ask for all pending messages
+			messages = min(messages/parts, (backlog+parts-1)/parts)
+		}
 	}
-	p.send(&p.b.bulk, parts, messages/parts, bytes, fmt.Sprintf(`"expires":%d,"no_wait":true`, bulkExpires))
+	p.send(&p.b.bulk, parts, messages, bytes, fmt.Sprintf(`"expires":%d,"no_wait":true`, bulkExpires))
 	r := p.open
 	r.overdue = time.AfterFunc(bulkOverdue, func() {
 		p.afterFlush(func() {

@@ -123,6 +123,9 @@ func TestALimitedConsumerIsAskedInParts(t *testing.T) {
 			if sent = r.nc.Stats().OutMsgs - sent; sent != uint64(parts) {
 				t.Fatalf("%d pending: got %d parts, want %d", pending, sent, parts)
 			}
+			if earlier := p.open.messages / parts * (parts - 1); uint64(earlier) >= pending {
+				t.Errorf("the parts before the last ask for %d messages, want fewer than %d", earlier, pending)
+			}
 			end := &nats.Msg{Subject: p.open.reply, Header: nats.Header{
 				"Status": {"408"}, "Nats-Pending-Bytes": {strconv.Itoa(limit)},
 			}}

@@ -270,7 +270,8 @@ func TestServersWithTheSameNameAreNotLocal(t *testing.T) {
 			if info = testkit.Value(s.Info(ctx)); !jsapi.Local(site.nc, info) {
 				t.Errorf("the site's own stream, in %+v, is not local; want local", info.Cluster)
 			}
-			if info.Domain = "other"; jsapi.Local(site.nc, info) {
+			info.Domain = "other"
+			if jsapi.Local(site.nc, info) {
 				t.Error("a stream of a cluster with the same name in another domain is local; want remote")
 			}
 		}

@@ -18,7 +18,7 @@ type mutateFunc func(current any, exists bool) (proto.Message, error)
 func (w *writer) mutate(ctx context.Context, k anyKey, f mutateFunc) (anyKey, revision, error) {
 	began, log := time.Now(), w.bucketLog()
 	var declined error
-	written, seq, err := w.tryMutate(ctx, k, func(current any, exists bool) (proto.Message, error) {
+	written, seq, err := w.tryMutate(ctx, k, log, func(current any, exists bool) (proto.Message, error) {
 		m, err := f(current, exists)
 		if w.fold().checkLog(log) != nil {
 			err = errReadAgain
@@ -37,7 +37,7 @@ func (w *writer) mutate(ctx context.Context, k anyKey, f mutateFunc) (anyKey, re
 }
 
 // tryMutate reads and writes the row until a write meets no conflict, or the attempts are used up.
-func (w *writer) tryMutate(ctx context.Context, k anyKey, f mutateFunc) (anyKey, uint64, error) {
+func (w *writer) tryMutate(ctx context.Context, k anyKey, log logMark, f mutateFunc) (anyKey, uint64, error) {
 	c, err := w.validating()
 	if err != nil {
 		return nil, 0, err
@@ -48,65 +48,146 @@ func (w *writer) tryMutate(ctx context.Context, k anyKey, f mutateFunc) (anyKey,
 	}
 	caller := w.turns.Join(key)
 	defer caller.Leave()
-	read := func() (kv.BatchOp, error) {
-		return w.readAndMutate(ctx, c, k, key, func(current any, exists bool) (m proto.Message, err error) {
+	call := mutateCall{w: w, key: key, log: foldLog{w.fold(), log}, caller: caller}
+	call.opFor = func(entry kv.Entry) (kv.BatchOp, error) {
+		return w.mutateOp(ctx, c, k, key, entry, func(current any, exists bool) (m proto.Message, err error) {
 			caller.Call(func() { m, err = f(current, exists) })
 			return m, err
 		})
 	}
-	op, err := read()
-	for attempt := 0; err == nil; attempt++ {
-		stale, ended := caller.Take(ctx)
-		if ended != nil {
-			return nil, 0, fmt.Errorf("mutate %s: wait for the other callers of the row: %w", w.name(),
-				classified(ended))
+	if err := call.read(ctx); err != nil {
+		return nil, 0, err
+	}
+	for lost := 0; ; {
+		if err := call.takeTurn(ctx); err != nil {
+			return nil, 0, err
 		}
-		if stale || attempt > 0 {
-			if op, err = read(); err != nil {
-				break
-			}
-		}
-		mutation := w.inSession(op)
+		mutation := w.inSession(call.op)
 		mutation.Exact = true
-		switch seq, err := w.storeRow(ctx, &mutation); {
-		case err == nil:
+		seq, err := w.storeRow(ctx, &mutation)
+		if err == nil {
+			caller.Pass(call.written(seq))
 			caller.Leave() // a hook may call Mutate while this call waits for it
 			return k, seq, awaitWritten(ctx, w.reader, seq, mutation.BatchOp)
-		case !errors.Is(err, kv.ErrConflict):
-			return nil, 0, err
-		case attempt+1 >= w.o.attempts:
-			return nil, 0, fmt.Errorf("mutate %s: lost %d races: %w", w.name(), attempt+1, err)
 		}
-		if err := bucket.Pause(ctx, attempt); err != nil {
-			return nil, 0, fmt.Errorf("mutate %s: %w", w.name(), classified(err))
+		if !errors.Is(err, kv.ErrConflict) {
+			return nil, 0, err
+		}
+		call.mustRead = true
+		if call.run > 0 { // a read might have shown the change, so this costs no attempt
+			continue
+		}
+		if lost++; lost >= w.o.attempts {
+			return nil, 0, fmt.Errorf("mutate %s: lost %d races: %w", w.name(), lost, err)
+		}
+		if err := bucket.Pause(ctx, lost-1); err != nil {
+			return nil, 0, call.failed(err)
 		}
 	}
-	return nil, 0, err
 }
 
-// readAndMutate reads the row, calls f, and returns the conditional write of its result. The condition exposes a stale
-// read. If there is nothing to write, the read is confirmed instead, and f gets the current row if that differs.
-func (w *writer) readAndMutate(
-	ctx context.Context, c *codec, k anyKey, key string, f mutateFunc,
-) (op kv.BatchOp, err error) {
-	began := time.Now()
-	entry, err := w.bucket.Entry(ctx, key)
-	if err != nil && !errors.Is(err, kv.ErrKeyNotFound) {
-		return op, fmt.Errorf("mutate %s: %w", w.name(), classified(err))
-	}
-	during := bucket.Since(began)
-	op, declined := w.mutateOp(ctx, c, k, key, entry, f)
-	if declined == nil {
-		return op, nil
-	}
-	current, err := bucket.ConfirmEntry(ctx, w.bucket, key, entry, during)
+// foldLog identifies a log among the writers of a bucket, whose folds each number the logs in their own way.
+type foldLog struct {
+	fold *Fold
+	mark logMark
+}
+
+// mutateCall is the state of one call of tryMutate.
+type mutateCall struct {
+	w      *writer
+	key    string
+	log    foldLog
+	caller *bucket.Caller
+	opFor  func(kv.Entry) (kv.BatchOp, error) // calls the user's function
+
+	// op is the write to send, and from is the version of the entry that it was made from. run is the Run of that entry
+	// if it was handed on, and 0 if it was read.
+	op   kv.BatchOp
+	from kv.Version
+	run  int
+	// mustRead is true once the call has met a conflict or given up a turn. It then takes no entry from another caller,
+	// which could mislead it again and again.
+	mustRead bool
+}
+
+// takeTurn waits for the turn, and brings op up to date.
+func (m *mutateCall) takeTurn(ctx context.Context) error {
+	handed, stale, err := m.caller.Take(ctx)
 	switch {
 	case err != nil:
-		return op, fmt.Errorf("mutate %s: %w", w.name(), classified(err))
-	case current.Version == entry.Version:
-		return op, declined
+		return fmt.Errorf("mutate %s: wait for the other callers of the row: %w", m.w.name(), classified(err))
+	case m.log.fold.checkLog(m.log.mark) != nil:
+		return errReadAgain
+	case m.mustRead:
+		return m.read(ctx)
+	case !stale:
+		return nil
+	case handed == nil, handed.Log != m.log, handed.Entry.Version.Seq() < m.from.Seq():
+		return m.read(ctx)
+	case handed.Entry.Version == m.from:
+		return nil
 	}
-	return w.mutateOp(ctx, c, k, key, current, f)
+	declined := m.prepare(handed.Entry, handed.Run)
+	if declined == nil {
+		return nil
+	}
+	// Only a read can be confirmed. The other callers need not wait for that.
+	m.caller.Pass(handed)
+	m.mustRead = true
+	current, err := bucket.CurrentEntry(ctx, m.w.bucket, m.key)
+	if err != nil {
+		return m.failed(err)
+	}
+	if err := m.reconsider(current, declined); err != nil {
+		return err
+	}
+	return m.takeTurn(ctx)
+}
+
+// read reads the row and prepares its write, whose condition exposes a stale read. If there is nothing to write, the
+// read is confirmed instead.
+func (m *mutateCall) read(ctx context.Context) error {
+	began := time.Now()
+	entry, err := m.w.bucket.Entry(ctx, m.key)
+	if err != nil && !errors.Is(err, kv.ErrKeyNotFound) {
+		return m.failed(err)
+	}
+	during := bucket.Since(began)
+	declined := m.prepare(entry, 0)
+	if declined == nil {
+		return nil
+	}
+	current, err := bucket.ConfirmEntry(ctx, m.w.bucket, m.key, entry, during)
+	if err != nil {
+		return m.failed(err)
+	}
+	return m.reconsider(current, declined)
+}
+
+// reconsider returns declined if the function has seen the current entry, and otherwise calls it with that.
+func (m *mutateCall) reconsider(current kv.Entry, declined error) error {
+	if current.Version == m.from {
+		return declined
+	}
+	return m.prepare(current, 0)
+}
+
+func (m *mutateCall) prepare(entry kv.Entry, run int) (err error) {
+	m.from, m.run = entry.Version, run
+	m.op, err = m.opFor(entry)
+	return err
+}
+
+// written describes op once it is stored. It has all that mutateOp uses of an entry. The next caller decodes the bytes
+// itself, so it sees what a read would give, and shares no message with this one.
+func (m *mutateCall) written(seq uint64) *bucket.Written {
+	u := kv.Update{Op: kv.OpPut, Key: m.key, Version: kv.Revision(seq)}
+	u.Value, u.ContentType = m.op.Value, m.op.Put.ContentType
+	return &bucket.Written{Entry: kv.Entry{Update: u}, Log: m.log, Run: m.run + 1}
+}
+
+func (m *mutateCall) failed(err error) error {
+	return fmt.Errorf("mutate %s: %w", m.w.name(), classified(err))
 }
 
 // mutateOp calls f with the row of entry, which is zero if the key has no message, and returns the write of its result.

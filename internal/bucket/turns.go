@@ -2,9 +2,12 @@ package bucket
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/typedfold/fold/runtime/kv"
 )
 
 // This file lets the callers of Mutate in one process take turns on a key, so that they don't fail each other.
@@ -13,13 +16,30 @@ import (
 // writes its own row would wait for itself, and callers that decline to write would queue for nothing. So a caller
 // first runs its function without a turn, and asks for one only to write. And a turn is no lock: the write is
 // conditional anyway, so a caller that waits may pass the turn on if its holder takes too long.
+//
+// A caller that has written the key hands the entry to the next one, so that a turn takes one round trip.
 
 const (
 	// A caller waits for the holder's function for leastPatience, or slowerBy times as long as its own has taken.
 	leastPatience, slowerBy = 50 * time.Millisecond, 4
 	// requestPatience is how long it waits for the holder's requests, whose reply may be lost.
 	requestPatience = 2 * time.Second
+	// longestRun limits the writes that follow each other without a read. Another process needs a round trip between
+	// its read and its write, so it can only win in the gap that a read leaves.
+	longestRun = 10
 )
+
+var errTurnTooLate = fmt.Errorf("too little time is left for the write: %w", context.DeadlineExceeded)
+
+// Written is an acknowledged write of a key. Another writer may have replaced it since. It must not be changed.
+type Written struct {
+	// Entry has the key, value, content type and version.
+	Entry kv.Entry
+	// Log is a comparable value that identifies the log of the version.
+	Log any
+	// Run counts the writes since the key was read, including this one.
+	Run int
+}
 
 // Turns has the queues of a bucket's keys. The zero value is ready, and it is safe for concurrent use.
 type Turns struct {
@@ -46,6 +66,9 @@ type queue struct {
 	// line begins with the holder of the turn. turns counts those that have ended.
 	line  []*Caller
 	turns uint64
+	// written is what the last turn has handed on, or nil. pace is how long the latest acknowledged write took.
+	written *Written
+	pace    time.Duration
 }
 
 // Caller is one call of Mutate. It is not safe for concurrent use.
@@ -54,6 +77,7 @@ type Caller struct {
 	key   string
 	q     *queue
 	turns uint64        // the queue's count when the caller last had a turn, or joined
+	began time.Time     // when it joined
 	took  time.Duration // its last function
 	given chan struct{} // closed when it gets the turn
 
@@ -75,7 +99,7 @@ func (t *Turns) Join(key string) *Caller {
 		t.queues[key] = q
 	}
 	q.callers++
-	return &Caller{t: t, key: key, q: q, turns: q.turns}
+	return &Caller{t: t, key: key, q: q, turns: q.turns, began: time.Now()}
 }
 
 // Call runs the caller's function.
@@ -93,27 +117,69 @@ func (c *Caller) mark(calling bool) time.Time {
 }
 
 // Take waits for the turn, unless the caller has it. stale is true if another caller has had one since this one joined
-// or last had it, so that the key must be read again.
-func (c *Caller) Take(ctx context.Context) (stale bool, err error) {
-	if !c.enqueue() {
-		patience := max(leastPatience, slowerBy*c.took)
-		check := time.NewTicker(min(patience, requestPatience))
-		defer check.Stop()
-		for given := false; !given; {
-			select {
-			case <-c.given:
-				given = true
-			case <-check.C:
-				c.passOnIfSlow(patience)
-			case <-ctx.Done():
-				return false, ctx.Err()
-			}
-		}
+// or last had it. The caller must then use written, or read the key again if that is nil.
+//
+// A caller that has had to wait gets an error if its deadline is too near. Otherwise, under overload, each turn would
+// go to a caller whose deadline ends during its write.
+func (c *Caller) Take(ctx context.Context) (written *Written, stale bool, err error) {
+	queued, waits := time.Now(), !c.enqueue()
+	if waits {
+		err = c.await(ctx)
 	}
 	c.t.mu.Lock()
 	defer c.t.mu.Unlock()
-	stale, c.turns = c.turns != c.q.turns, c.q.turns
-	return stale, nil
+	if deadline, ok := ctx.Deadline(); ok && waits && err == nil && time.Until(deadline) < c.needs(queued, deadline) {
+		err = errTurnTooLate
+	}
+	if err != nil {
+		c.q.remove(c, c.q.written)
+		return nil, false, err
+	}
+	if stale, c.turns = c.turns != c.q.turns, c.q.turns; stale {
+		written = c.q.written
+	}
+	return written, stale, nil
+}
+
+// await returns when the caller has got the turn, or ctx has ended.
+func (c *Caller) await(ctx context.Context) error {
+	patience := max(leastPatience, slowerBy*c.took)
+	check := time.NewTicker(min(patience, requestPatience))
+	defer check.Stop()
+	for {
+		select {
+		case <-c.given:
+			return ctx.Err()
+		case <-check.C:
+			c.passOnIfSlow(patience)
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// needs returns the time that the caller must have left at the start of its turn. That is enough for a few slow
+// requests, but between a tenth and a half of what it had when it queued, unless even quick requests need more.
+func (c *Caller) needs(queued, deadline time.Time) time.Duration {
+	read, had := queued.Sub(c.began), deadline.Sub(queued)
+	ample, least := slowerBy*max(read, c.q.pace), min(read, c.q.pace)*5/4
+	if c.q.written == nil { // it must read as well
+		least *= 2
+	}
+	return max(min(ample, had/2), had/10, least)
+}
+
+// Pass ends the caller's turn. written is its own write, or what Take has returned if it has sent nothing.
+func (c *Caller) Pass(written *Written) {
+	c.t.mu.Lock()
+	defer c.t.mu.Unlock()
+	if written != nil && written != c.q.written {
+		c.q.pace = time.Since(c.since)
+	}
+	if written != nil && written.Run >= longestRun {
+		written = nil
+	}
+	c.q.remove(c, written)
 }
 
 // enqueue puts the caller in line, and reports whether it has the turn.
@@ -138,25 +204,26 @@ func (c *Caller) passOnIfSlow(patience time.Duration) {
 		patience = requestPatience
 	}
 	if time.Since(holder.since) >= patience {
-		c.q.remove(holder)
+		c.q.remove(holder, nil)
 	}
 }
 
-// Leave gives up the caller's turn or its place in line. It may be called more than once.
+// Leave gives up the caller's turn or its place in line, and hands nothing on. It may be called more than once.
 func (c *Caller) Leave() {
 	c.t.mu.Lock()
 	defer c.t.mu.Unlock()
 	if c.q == nil {
 		return
 	}
-	c.q.remove(c)
+	c.q.remove(c, nil)
 	if c.q.callers--; c.q.callers == 0 {
 		delete(c.t.queues, c.key)
 	}
 	c.q = nil
 }
 
-func (q *queue) remove(c *Caller) {
+// remove takes c out of the line. If it had the turn, the next caller gets that, with written.
+func (q *queue) remove(c *Caller, written *Written) {
 	at := slices.Index(q.line, c)
 	if at < 0 {
 		return
@@ -166,6 +233,7 @@ func (q *queue) remove(c *Caller) {
 		return
 	}
 	q.turns++
+	q.written = written
 	if len(q.line) > 0 {
 		q.line[0].since = time.Now()
 		close(q.line[0].given)

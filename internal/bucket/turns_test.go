@@ -29,7 +29,7 @@ func (r *row) mutate(ctx context.Context, f func()) (conflicts int, _ error) {
 		return n
 	}
 	for n := read(); ; conflicts++ {
-		stale, err := c.Take(ctx)
+		_, stale, err := c.Take(ctx)
 		if err != nil {
 			return conflicts, err
 		}
@@ -79,7 +79,7 @@ func TestAHolderThatHangsLosesItsTurn(t *testing.T) {
 			var r row
 			end, holder := make(chan struct{}), r.turns.Join("k")
 			defer close(end)
-			if _, err := holder.Take(t.Context()); err != nil {
+			if _, _, err := holder.Take(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 			go hang(holder, end)

@@ -24,6 +24,8 @@ type changedWorld struct {
 	want error // ErrLogReplaced or ErrLogRewound
 	old  spelled.SiteRev
 	key  string // that has the revision old
+
+	loaded bool // the node has the rows of the new bucket, so a refusal is a conflict
 }
 
 func adopts(c *fold.Config) { c.Repair.AdoptNewLog = true }
@@ -95,9 +97,13 @@ func (w *changedWorld) writesAt(at spelled.SiteRev) map[string]func() error {
 
 func (w *changedWorld) wantRefused(what string, err error) {
 	w.t.Helper()
-	repeated := errors.Is(err, fold.ErrConflict) || errors.Is(err, fold.ErrNotWritten)
-	if !errors.Is(err, w.want) || repeated || fold.Hint(err) == "" {
-		w.t.Errorf("%s: got %v, want only %v, with a hint", what, err, w.want)
+	rightClass := errors.Is(err, fold.ErrConflict) == w.loaded && !errors.Is(err, fold.ErrNotWritten)
+	if !errors.Is(err, w.want) || !rightClass || fold.Hint(err) == "" {
+		w.t.Errorf("%s: got %v, want %v with a hint (as a conflict: %t)", what, err, w.want, w.loaded)
+	}
+	typed := errors.As(err, new(*fold.ConflictError)) || errors.As(err, new(*runtime.MatchError))
+	if what != "Apply" && typed != w.loaded {
+		w.t.Errorf("%s: %v has the type of a conflict: %t, want %t", what, err, typed, w.loaded)
 	}
 	if last := w.bucket.Bounds().Last; last != w.old.Seq() {
 		w.t.Fatalf("%s: the bucket is at revision %d, want %d", what, last, w.old.Seq())
@@ -129,6 +135,7 @@ func TestOldRevisionsAreRefused(t *testing.T) {
 				if row, _, err := w.Tables.Site.Get(w.ctx, shopKey); row.GetService() != c.reads {
 					t.Fatalf("the node reads %v, %v, want %q", row, err, c.reads)
 				}
+				w.loaded = c.reads == "new"
 				for verb, write := range prepared {
 					w.wantRefused(verb+", prepared before", write())
 				}
@@ -147,6 +154,8 @@ func TestOldRevisionsAreRefused(t *testing.T) {
 				read = w.read()
 				if c.adopts {
 					testkit.Must(t, w.WaitApplied(w.ctx, read))
+					time.Sleep(time.Minute)
+					w.loaded = true
 					w.wantRefused("a row that was read during the adoption", w.update(read))
 				}
 			}, func(o *fold.Config) { o.Repair.AdoptNewLog = c.adopts })
@@ -184,6 +193,7 @@ func TestAdoptingNodeWritesAtNewRevisions(t *testing.T) {
 
 		row, _, err := w.Tables.Site.At(before).GetRow(w.ctx, shopKey)
 		testkit.Must(t, err)
+		w.loaded = true
 		w.wantRefused("a row of an earlier snapshot", w.update(row.Rev))
 		testkit.Must(t, w.update(<-events))
 		testkit.Must(t, w.update(w.read()))
@@ -208,6 +218,19 @@ func TestMutateReadsTheNewLog(t *testing.T) {
 		row, _, _ := w.Tables.Site.Get(w.ctx, shopKey)
 		if err != nil || row.GetService() != "newer" {
 			t.Errorf("got %v, %v, want the service newer", row, err)
+		}
+	}, adopts)
+}
+
+func TestAConflictSaysWhetherTheNewBucketHasTheRow(t *testing.T) {
+	withChangedWorlds(t, func(t *testing.T, w *changedWorld) {
+		w.change()
+		for _, gone := range []bool{false, true} {
+			got, ok := errors.AsType[*fold.ConflictError](w.update(w.old))
+			if !ok || got.Key != w.key || got.Gone != gone {
+				t.Errorf("got %#v, want a conflict of %q whose Gone is %t", got, w.key, gone)
+			}
+			testkit.Must(t, w.Tables.Site.Delete(w.ctx, shopKey))
 		}
 	}, adopts)
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/fold/plan"
 	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/store"
 )
 
 // A re-created or restored bucket gives its revisions to other values, and the server compares only the number. So a
@@ -92,8 +93,55 @@ func (f *Fold) checkLog(m logMark) error {
 	return &otherLogError{bucket: f.bucket, logs: logs}
 }
 
-// otherLogError refuses a write at a revision of another log. It is neither a conflict nor ErrNotWritten, since callers
-// repeat those, and a stopped fold would give them the same revision for ever.
+// hasLeft reports whether m marks an earlier log, and all rows of the fold are from the bucket's. Only then is a write
+// at m a conflict. Until then a caller that reads again could get the same revision, and would spin. f may be nil.
+func (f *Fold) hasLeft(m logMark) bool {
+	logs := f.logs()
+	return f != nil && m.isSet() && m.number != logs.Bucket && logs.Rows == logs.Bucket
+}
+
+// checkRow is checkLog for a write that expects a revision of a key. Its conflict describes the fold's row.
+func (f *Fold) checkRow(key string, at revision) error {
+	err := f.checkLog(at.log)
+	if err == nil || !f.hasLeft(at.log) {
+		return err
+	}
+	row, exists, unreadable := store.RowHeader(f.store, key)
+	if unreadable != nil {
+		return err
+	}
+	return logConflict{err, &ConflictError{Key: key, Expected: kv.Revision(at.seq), Current: row.Version, Gone: !exists}}
+}
+
+// checkMatch is checkLog for the Match of a batch.
+func (f *Fold) checkMatch(at revision) error {
+	err := f.checkLog(at.log)
+	if err == nil || !f.hasLeft(at.log) {
+		return err
+	}
+	return logConflict{err, &MatchError{Bucket: f.bucket, Want: at.seq, Got: f.store.Cursor().Revision()}}
+}
+
+// planConflict is for the final error of a plan that was made in log. The checks of its writes must return no conflict,
+// since the plan would then compare the revisions of two logs, and try again.
+func (f *Fold) planConflict(log logMark, err error) error {
+	logChanged := errors.Is(err, kv.ErrLogReplaced) || errors.Is(err, kv.ErrLogRewound)
+	if logChanged && f.hasLeft(log) {
+		return logConflict{err, kv.ErrConflict}
+	}
+	return err
+}
+
+// logConflict is an error about another log that also matches a conflict. It keeps its text and its hint.
+type logConflict struct {
+	error
+	conflict error
+}
+
+func (e logConflict) Unwrap() []error { return []error{e.error, e.conflict} }
+
+// otherLogError refuses a write at a revision of another log. By itself it is neither a conflict nor ErrNotWritten,
+// since callers repeat those, and a stopped fold would give them the same revision for ever.
 type otherLogError struct {
 	bucket string
 	logs   follower.Logs
@@ -154,11 +202,11 @@ func (w *writer) marked(r revision) revision {
 }
 
 // expect returns the version for a conditional write of k. It returns a *RevError if the revision is not one of k.
-func (w *writer) expect(k, at anyKey, rev revision) (kv.Version, error) {
+func (w *writer) expect(key string, k, at anyKey, rev revision) (kv.Version, error) {
 	if rev.seq == 0 || reflect.TypeOf(at) != reflect.TypeOf(k) || !w.desc.sameKey(k, at) {
 		return kv.Version{}, w.desc.revError(w.name(), k, at, rev)
 	}
-	if err := w.fold().checkLog(w.marked(rev).log); err != nil {
+	if err := w.fold().checkRow(key, w.marked(rev)); err != nil {
 		return kv.Version{}, fmt.Errorf("write %s at revision %d: %w", w.name(), rev.seq, err)
 	}
 	return kv.Revision(rev.seq), nil

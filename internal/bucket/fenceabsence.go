@@ -43,6 +43,11 @@ func FenceReadOf(ctx context.Context) (FenceRead, bool) {
 	return r, ok
 }
 
+// In returns the context of a write that relies on r.
+func (r FenceRead) In(ctx context.Context) context.Context {
+	return context.WithValue(ctx, readKey{}, r)
+}
+
 // Expired reports whether it is too late to send a write that relies on r.
 func (r FenceRead) Expired() bool { return !r.SlowLink && !MaySend(time.Since(r.Began)) }
 
@@ -86,7 +91,7 @@ func (a *FenceAbsence) Send(ctx context.Context, write func(context.Context) err
 	if !ok {
 		return ErrReadAgain
 	}
-	err := write(context.WithValue(ctx, readKey{}, read))
+	err := write(read.In(ctx))
 	if !errors.Is(err, ErrReadAgain) && !errors.Is(err, kv.ErrFenceMoved) {
 		return err
 	}

@@ -1,6 +1,9 @@
 package bucket
 
-import "time"
+import (
+	"math"
+	"time"
+)
 
 // This file has the results of a write's actions, and what each of them proves. write.go numbers the proofs.
 
@@ -14,10 +17,7 @@ type Stored struct{ Revision uint64 }
 
 func (r Stored) applyTo(w *Write, _ time.Duration) { w.stored = r.Revision }
 
-// Unanswered is the result of a request that got no usable reply.
-//
-// An attempt is not sent again then, although it has an ID. Replies are lost when servers restart, and such a server
-// knows only the IDs of the messages that are not overwritten.
+// Unanswered is the result of a request that got no usable reply, and is not worth repeating.
 type Unanswered struct{}
 
 func (Unanswered) applyTo(w *Write, _ time.Duration) { w.unanswered = true }
@@ -52,7 +52,7 @@ type Refused struct {
 
 func (r Refused) applyTo(w *Write, now time.Duration) {
 	if r.Open {
-		w.attempts, w.proof = w.attempts.after(r, w.remembersID(now)), proof{}
+		w.attempts, w.proof = w.attempts.after(r, w.remembersID(now) && !w.lost), proof{}
 		w.expect, w.refused = r.Expected, now
 	}
 	// After the rival's commit, a second attempt gets proof 1 for free. But on a hot key it meets the next rival, and
@@ -83,8 +83,10 @@ func (r Waited) applyTo(w *Write, _ time.Duration) {
 type KeyRead struct {
 	// Holds is true if the conditions may still hold. It is false if one has failed, or if a read has.
 	Holds bool
+	// Adopted is the highest revision that a create now expects in place of another, or 0. See [Adopt].
+	Adopted uint64
 
-	// The other fields are only for a write with OwnKey.
+	// The other fields are only for a write with OwnKey, except that a batch that is found sets Own and Revision.
 
 	// Expect is the revision that the next attempt would expect. It changes if a create finds a delete marker.
 	Expect uint64
@@ -98,6 +100,17 @@ type KeyRead struct {
 	Current, Unproven bool
 }
 
+// Adopt returns KeyRead.Adopted for one key. A key that has lost its messages may have done so at any time.
+func Adopt(expected, next uint64) uint64 {
+	switch next {
+	case expected:
+		return 0
+	case 0:
+		return math.MaxUint64
+	}
+	return next
+}
+
 func (r KeyRead) applyTo(w *Write, _ time.Duration) {
 	a := w.attempts
 	if r.Own {
@@ -108,13 +121,14 @@ func (r KeyRead) applyTo(w *Write, _ time.Duration) {
 	// A stored attempt would have moved the key past the expected revision, and past any that a leader has named.
 	fellBehind := r.Revision < a.expected && !a.creates && !a.mixed && !r.Unproven
 	isAsNamed := r.Revision == a.clearAt && r.Revision != 0
-	w.proof.readKey = true
+	w.proof.readKey, w.proof.displaced = true, lostToRival && w.expect != 0
 	w.proof.absent = w.proof.absent || lostToRival
 	w.proof.unmoved = r.Current && (fellBehind || isAsNamed)
 	switch {
 	case w.plan != planRecheck:
 	case r.Holds:
 		w.plan, w.expect = planWait, r.Expect
+		w.mayFollowItself = w.mayFollowItself || r.Adopted > w.After
 	default:
 		w.plan = planFail
 	}
@@ -130,6 +144,8 @@ func (r RevisionRead) applyTo(w *Write, _ time.Duration) {
 	revision := w.Begins
 	if w.proof.original != 0 { // another message with the ID can only be one of the write's markers
 		revision, w.proof.original = w.proof.original, 0
+	} else {
+		w.proof.displaced = r.Other
 	}
 	if r.Own {
 		w.stored = revision

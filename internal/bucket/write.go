@@ -17,18 +17,18 @@ import "time"
 // change a second time. If it sent an unconditional message again, that would be stored twice.
 //
 // So a refusal leaves the attempt open, and a write fails only with a proof that no open attempt is or will be stored.
-// It tries these proofs, the cheapest first:
+// It asks for these proofs in this order, unless it has come across one already:
 //
 //  1. The refusal names a later revision of the key than the expected one. Even a deposed leader knows only committed
 //     revisions. This costs nothing, and settles most lost races.
-//  2. A rival's message directly follows the expected revision. Only one message can.
-//  3. The stream's info shows that there was only one leader, which has then refused the only copy. See Unanimity.
+//  2. The stream's info shows that there was only one leader, which has then refused the only copy. See Unanimity.
+//  3. A rival's message directly follows the expected revision. Only one message can.
 //  4. A marker with the write's ID is stored. The leader drops any later message with that ID, and if an attempt is
 //     stored already, it drops the marker and names that attempt.
 //  5. A confirmed read shows that the key has not moved. This comes late, since an expired message leaves no trace.
 //  6. A marker is stored, and the info shows that the leader that stored it has been the only one. See Tenure.
 //
-// While a replica is down, proof 3 never holds, and under contention neither do 2 and 5. A lost race then needs proof
+// While a replica is down, proof 2 never holds, and under contention neither do 3 and 5. A lost race then needs proof
 // 4, or proof 6 if the server can't deduplicate. Without both, the outcome is unknown.
 
 // Write is the state of one write across its attempts. Set the exported fields, and call [Write.Step] with nil.
@@ -39,6 +39,10 @@ type Write struct {
 	Begins uint64
 	// Window is how long the leader recognizes the write's ID in another message, or 0 if it does not.
 	Window time.Duration
+	// Guarded is how long a stored attempt makes the write's conditions fail. If it is 0, a lost reply ends the write.
+	Guarded time.Duration
+	// After is a revision that was stored before the write began, or 0.
+	After uint64
 
 	plan plan
 	// expect is the revision of its own key that the next attempt would expect.
@@ -51,6 +55,9 @@ type Write struct {
 	wasBusy bool
 	// unanswered is true if a request has failed, so that the write can learn no more.
 	unanswered bool
+	// lost is true once an attempt has got no reply; see lost.go. mayFollowItself is true if the conditions have
+	// changed to a state that may have come after an attempt.
+	lost, mayFollowItself bool
 
 	attempts attempts
 	proof    proof
@@ -70,6 +77,8 @@ const (
 type proof struct {
 	// absent is true once no open attempt is stored, and none will be. unmoved is proof 5.
 	absent, unmoved bool
+	// displaced is true if another writer's message is in the only place that the write could have.
+	displaced bool
 	// hasTenure is true if a marker can complete proof 6.
 	hasTenure bool
 	// These record the requests that were made.
@@ -85,7 +94,7 @@ type Verb uint8
 
 // Each verb but Done names the type of its [Result].
 const (
-	// Send makes an attempt. Its result is Stored, Refused or Unanswered.
+	// Send makes an attempt. Its result is Stored, Refused, Lost or Unanswered.
 	Send Verb = iota + 1
 	// Wait pauses before another attempt. Its result is Waited.
 	Wait
@@ -140,19 +149,21 @@ func (w *Write) Step(last Result, now time.Duration) Action {
 		return Action{Verb: Done, Outcome: OutcomeStored, Revision: w.stored}
 	case w.unanswered:
 		return Action{Verb: Done, Outcome: OutcomeUnknown}
+	case w.lost:
+		return w.stepAfterLoss(now)
 	case w.plan == planRecheck:
 		return Action{Verb: ReadKey}
 	case w.plan == planWait:
 		return Action{Verb: Wait}
 	case w.plan == planSend && !w.attempts.open:
-		w.began = now
+		w.began, w.mayFollowItself = now, false
 		return Action{Verb: Send}
 	case w.plan == planSend && w.mayResend(now):
 		return Action{Verb: Send}
 	case !settled:
 		return w.seekProof(now)
 	case w.plan == planSend:
-		w.attempts, w.proof, w.began = attempts{}, proof{}, now
+		w.attempts, w.proof, w.began, w.mayFollowItself = attempts{}, proof{}, now, false
 		return Action{Verb: Send, NewID: true}
 	}
 	return Action{Verb: Done, Outcome: OutcomeAbsent}

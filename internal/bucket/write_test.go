@@ -53,6 +53,11 @@ func TestStepsOfAWrite(t *testing.T) {
 		oldPut    = bucket.Write{}
 		match     = bucket.Write{Begins: 9, Window: 20 * time.Second}
 
+		guarded = bucket.Write{OwnKey: true, Window: 20 * time.Second, Guarded: 20 * time.Second, After: 8}
+		batch   = bucket.Write{Window: 20 * time.Second, Guarded: 20 * time.Second}
+
+		lost      = bucket.Lost{Expected: 8}
+		duplicate = bucket.Refused{Open: true, Duplicate: true}
 		busy      = bucket.Refused{Cause: bucket.Busy, Open: true, Expected: 8}
 		stale     = bucket.Refused{Cause: bucket.Mismatch, Open: true, Expected: 8, Named: 7}
 		moved     = bucket.Refused{Cause: bucket.Mismatch, Open: true, Expected: 8, Named: 9}
@@ -73,7 +78,26 @@ func TestStepsOfAWrite(t *testing.T) {
 		want    string
 	}{
 		{"an acknowledgement", put, results{bucket.Stored{Revision: 9}}, "stored 9"},
-		{"a lost reply", put, results{bucket.Unanswered{}}, "unknown"},
+		{"a lost reply", put, results{lost}, "unknown"},
+		{"a lost reply from an old server", oldUpdate, results{lost}, "unknown"},
+		{"a lost reply to an update", guarded, results{lost, waited, busy, waited, bucket.Stored{Revision: 9}},
+			"wait, send, wait, send, stored 9"},
+		{"a lost reply and a later revision", guarded, results{lost, waited, moved, read{Revision: 10}},
+			"wait, send, key, unknown"},
+		{"a lost reply and a rival", guarded, results{lost, waited, moved, read{Revision: 9, Follows: true}},
+			"wait, send, key, absent"},
+		{"a lost reply and a long election", guarded, results{lost, later{}, waited, read{Revision: 9, Own: true}},
+			"wait, key, stored 9"},
+		{"a lost create and an old delete", guarded,
+			results{bucket.Lost{}, waited, exists, read{Holds: true, Adopted: 8}, waited},
+			"wait, send, key, wait, send"},
+		{"a lost create and a new delete", guarded,
+			results{bucket.Lost{}, waited, exists, read{Holds: true, Adopted: 9}}, "wait, send, key, unknown"},
+		{"a lost batch that is stored", batch,
+			results{lost, waited, duplicate, bucket.Marked{Revision: 9, Duplicate: true}},
+			"wait, send, marker with ID, stored 9"},
+		{"a lost batch whose ID is forgotten", batch, results{lost, waited, duplicate, marked},
+			"wait, send, marker with ID, unknown"},
 		{"an attempt that was not sent", put, results{bucket.Refused{}}, "absent"},
 		{"a later revision", oldUpdate, results{moved, read{Revision: 9}}, "key, absent"},
 		{"a later revision that is not its own", update, results{busy, waited, moved, read{Revision: 9}},

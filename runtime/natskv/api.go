@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -82,6 +83,9 @@ func (a api) send(ctx context.Context, subject string, body, out any) (answer []
 	if refusal.Error != nil {
 		if refusal.Error.ErrCode == codeClusterUnavailable {
 			a.reach.noteCutOff()
+			if strings.HasPrefix(subject, "STREAM.") { // a consumer also needs the meta leader
+				a.reach.noteLeaderless()
+			}
 		}
 		return nil, refusal.Error
 	}
@@ -146,26 +150,37 @@ func (a api) streamInfo(ctx context.Context, stream string) (*jetstream.StreamIn
 func (a api) streamInfoWith(ctx context.Context, stream string, body any) (*jetstream.StreamInfo, error) {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
-	defer a.onStall(min(leaderWait, a.timeout*3/4), a.tryAnotherServer)()
+	stall := min(stallWait, a.timeout*3/4)
+	defer a.onStall(stall, func() { a.tryAnotherServer(ctx, stream, stall) })()
 	return resend(ctx, a, resendEvery, func(ctx context.Context) (*jetstream.StreamInfo, error) {
-		var info jetstream.StreamInfo
-		asked := time.Now()
-		_, err := a.send(ctx, "STREAM.INFO."+stream, body, &info)
-		if err == nil && hasUnclearReplica(&info) && !hasUnclearReplica(a.reach.lastInfo()) {
-			// A second look settles it.
-			info, asked = jetstream.StreamInfo{}, time.Now()
-			_, err = a.send(ctx, "STREAM.INFO."+stream, body, &info)
-		}
-		if err != nil {
-			return nil, err
-		}
-		a.crowd.Answered(time.Since(asked), time.Now())
-		a.reach.note(&info, bucket.Since(asked))
-		if !fromLeader(&info) {
-			return nil, errNoQuorum
-		}
-		return &info, nil
+		return a.streamInfoOnce(ctx, stream, body)
 	})
+}
+
+// streamInfoOnce makes one attempt of streamInfoWith.
+func (a api) streamInfoOnce(ctx context.Context, stream string, body any) (*jetstream.StreamInfo, error) {
+	var info jetstream.StreamInfo
+	asked, stored := time.Now(), a.reach.stored.Load()
+	_, err := a.send(ctx, "STREAM.INFO."+stream, body, &info)
+	if err == nil && hasUnclearReplica(&info) && !hasUnclearReplica(a.reach.lastInfo()) {
+		// A second look settles it.
+		info, asked = jetstream.StreamInfo{}, time.Now()
+		_, err = a.send(ctx, "STREAM.INFO."+stream, body, &info)
+	}
+	if err != nil {
+		return nil, err
+	}
+	a.crowd.Answered(time.Since(asked), time.Now())
+	a.reach.note(&info, bucket.Since(asked))
+	if !fromLeader(&info) {
+		a.reach.noteLeaderless()
+		return nil, errNoQuorum
+	}
+	if info.State.LastSeq < stored { // the bucket was re-created or restored
+		a.reach.stored.Store(0)
+	}
+	a.reach.noteStored(info.State.LastSeq)
+	return &info, nil
 }
 
 // storedMsg is the message in a STREAM.MSG.GET response, which only the stream leader sends.
@@ -219,5 +234,6 @@ func (a api) messageOnce(ctx context.Context, stream string, req msgGetRequest) 
 	case err == nil && reply.Message.Seq == 0:
 		err = fmt.Errorf("request STREAM.MSG.GET.%s: %w", stream, errUnparsable)
 	}
+	a.reach.noteStored(reply.Message.Seq)
 	return reply.Message, err
 }

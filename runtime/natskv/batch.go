@@ -21,12 +21,16 @@ var _ kv.Batcher = (*Bucket)(nil)
 // batchReads limits the concurrent key reads after a wrong-sequence error.
 const batchReads = 16
 
+// batchRestarts is how often a replicated batch begins again. A new stream leader lacks its first messages.
+const batchRestarts = 2
+
 // WriteBatch writes all operations or none, using atomic publish (nats-server 2.12), and returns the last revision. See
 // [kv.Batcher].
 //
 // Transient cluster errors are retried, as for a single write. If the reply is lost, WriteBatch looks the batch up by
-// its ID within ctx, and returns an *OutcomeUnknownError if it is not found. It also returns that error if a server with
-// one replica may have stored only a part, because its storage or that of the account is full.
+// its ID within ctx, and returns an *OutcomeUnknownError if neither that nor another attempt settles it. It also
+// returns that error if a server with one replica may have stored only a part, because its storage or that of the
+// account is full.
 func (b *Bucket) WriteBatch(ctx context.Context, batch kv.Batch) (kv.Version, error) {
 	fence, err := b.fenceToExpect(ctx, batch.Fence)
 	if err != nil {
@@ -90,6 +94,10 @@ type batchWrite struct {
 	expect []uint64
 	check  fenceCheck
 	call   *call
+	// lost has the attempts that got no reply.
+	lost []*batchAttempt
+	// abandoned counts the attempts that the server has dropped after their first message.
+	abandoned int
 	// forever exempts the messages from the bucket's max age.
 	forever bool
 	// fences is true if the batch is a fence record, so that batch.Fence is no longer current after it.
@@ -143,6 +151,7 @@ func (b *Bucket) send(ctx, lookup context.Context, s *batchWrite) (kv.Version, e
 	if match := s.batch.Match; match != nil {
 		c.write.Begins = *match + 1
 	}
+	c.guard(b, s.batch.Ops...)
 	s.b, s.lookup, s.call = b, lookup, c
 	v, err := b.complete(ctx, c, s, c.step(nil))
 	if err == nil && !s.fences {
@@ -167,10 +176,20 @@ func (s *batchWrite) attempt(ctx context.Context, _ *call) (last uint64, r bucke
 }
 
 func (s *batchWrite) recheck(ctx context.Context, c *call, _ bool) (bucket.KeyRead, error) {
+	for _, o := range s.lost { // it may be stored by now, on a leader that has forgotten its ID
+		end := len(o.ops) - 1
+		if msg, err := o.lastOfKey(ctx, end); err == nil && o.owns(msg, end) {
+			return bucket.KeyRead{Own: true, Revision: msg.Seq - c.rest}, nil
+		}
+	}
 	refused := slices.Clone(s.expect)
 	err := s.b.recheckBatch(ctx, s)
 	c.corrected = !slices.Equal(s.expect, refused)
-	return bucket.KeyRead{}, err
+	var r bucket.KeyRead
+	for i := range refused {
+		r.Adopted = max(r.Adopted, bucket.Adopt(refused[i], s.expect[i]))
+	}
+	return r, err
 }
 
 // preconditionOf returns the precondition of a batch operation.
@@ -231,7 +250,7 @@ func (b *Bucket) batchRefused(ctx context.Context, s *batchWrite, err error) (bu
 	batch := s.batch
 	var refused *refusedBatch
 	if !errors.As(err, &refused) {
-		if errors.Is(err, errLeaderChanged) {
+		if errors.Is(err, errLeaderChanged) || (replyIsLost(err) && s.call.write.Window > 0) {
 			return bucket.Passing, err
 		}
 		return bucket.Lasting, err
@@ -252,7 +271,11 @@ func (b *Bucket) batchRefused(ctx context.Context, s *batchWrite, err error) (bu
 		if !refused.begun { // 2.12 returns this code when too many batches are in flight
 			return bucket.Passing, err
 		}
-		return bucket.Lasting, fmt.Errorf("%w: %w", kv.ErrBatchAbandoned, err)
+		err = fmt.Errorf("%w: %w", kv.ErrBatchAbandoned, err)
+		if s.abandoned++; s.abandoned <= batchRestarts && s.call.write.Window > 0 {
+			return bucket.Passing, err
+		}
+		return bucket.Lasting, err
 	case codeBatchesOff:
 		return bucket.Lasting, b.noBatches(s.name, err)
 	case codeBatchTooLarge:

@@ -1,6 +1,7 @@
 package natskv
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -63,7 +64,7 @@ func (b *Bucket) publishBatch(ctx, lookup context.Context, s *batchWrite) (last 
 	}
 	ctx, stop := b.api.whileConnected(ctx)
 	defer stop()
-	ctx, stop = b.whileLeading(ctx)
+	ctx, stop = b.whileLeading(ctx, s.call.write.Guarded > 0)
 	defer stop()
 	subjects := []string{o.inbox + "*"}
 	for _, m := range o.msgs {
@@ -85,7 +86,8 @@ func (b *Bucket) publishBatch(ctx, lookup context.Context, s *batchWrite) (last 
 	if err := o.begin(ctx); err != nil {
 		return 0, err
 	}
-	if err := b.checkCommitInTime(ctx); err != nil {
+	ctx, err = b.renewFenceRead(ctx) // an abandoned batch would count toward the server's limit for ten seconds
+	if err := cmp.Or(err, b.checkInTime(ctx)); err != nil {
 		return 0, fmt.Errorf("nothing stored: %w", err)
 	}
 	last, err = o.commit(ctx)
@@ -99,7 +101,11 @@ func (b *Bucket) publishBatch(ctx, lookup context.Context, s *batchWrite) (last 
 		return 0, fmt.Errorf("nothing stored: %w", denied)
 	}
 	if errors.Is(err, kv.ErrOutcomeUnknown) {
+		s.lost = append(s.lost, o)
 		last, err = o.lookUp(lookup, err)
+	}
+	if err == nil {
+		b.api.reach.noteAck(last)
 	}
 	if err == nil && b.maySkipMessages() {
 		err = o.checkNoneSkipped(lookup, s.padding, last)

@@ -51,7 +51,7 @@ func (l bulkLog) Pipeline(ctx context.Context, ops []kv.BatchOp) ([]bulk.Answer,
 	}
 	ctx, stop := b.api.whileConnected(ctx)
 	defer stop()
-	ctx, stop = b.whileLeading(ctx)
+	ctx, stop = b.whileLeading(ctx, false)
 	defer stop()
 	ctx, stop = natsperm.Watch(ctx, b.api.nc, append(subjects, p.inbox+"*")...)
 	defer stop()

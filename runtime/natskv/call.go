@@ -53,6 +53,9 @@ type call struct {
 	// failure is the error of a write that is not stored. refusal is the server's last one that needs a proof, and
 	// unchecked is why a request for that has failed.
 	failure, refusal, unchecked error
+	// lost is the error of the first attempt that got no reply. created identifies the stream that it was sent to.
+	lost    error
+	created time.Time
 }
 
 // newCall begins a write. size is that of its first message, which gets no ID if that could make it too large. If
@@ -71,6 +74,43 @@ func (b *Bucket) newCall(op, key string, size int64, deduplicate bool) *call {
 		c.idHeader, c.id = headerCallID, nuid.Next()
 	}
 	return c
+}
+
+// guard lets a call with a condition repeat an attempt whose reply is lost, if its ID can settle that. Heartbeats have
+// their own way, in urgent.go.
+func (c *call) guard(b *Bucket, ops ...kv.BatchOp) {
+	if c.write.Window == 0 || b.api.heartbeats {
+		return
+	}
+	s := b.settings.Load()
+	c.created, c.write.After = s.Created, b.api.reach.stored.Load()
+	if c.write.Begins != 0 {
+		c.write.Guarded = c.write.Window
+	}
+	for i := range ops {
+		op, lasts := &ops[i], c.write.Window // which is at most the max age
+		if holdsAfterExpiry := op.At.IsUnknown() || s.Config.MaxMsgsPerSubject != 1; holdsAfterExpiry {
+			lasts = min(lasts, cmp.Or(op.Put.TTL, lasts))
+		}
+		if isConditional(op) {
+			c.write.Guarded = max(c.write.Guarded, lasts)
+		}
+	}
+}
+
+// prepareRepeat waits until an attempt may follow a lost one, and returns the context for that attempt.
+func (c *call) prepareRepeat(ctx context.Context, b *Bucket) (context.Context, error) {
+	if err := backoff.Sleep(ctx, backoff.Shorten(backoff.Double(writeWaitFirst, c.sent, resendEvery))); err != nil {
+		return ctx, err
+	}
+	c.sent++
+	if err := b.askLeader(ctx, time.Now()); err != nil {
+		return ctx, err
+	}
+	if s := b.settings.Load(); !s.Created.Equal(c.created) || !serverDeduplicates(&s.Config) {
+		return ctx, errLeaderChanged
+	}
+	return b.renewFenceRead(ctx)
 }
 
 // serverDeduplicates reports whether retries may share a headerMsgID. Before 2.12.1, nats-server keeps the ID of a
@@ -104,7 +144,8 @@ func (b *Bucket) complete(ctx context.Context, c *call, w attempter, next bucket
 	checks, mayBeLate, markers := ctx, b.checksMayBeLate(), 0
 	for {
 		var result bucket.Result
-		if wasRefused := next.Verb != bucket.Send && next.Verb != bucket.Done; wasRefused && mayBeLate {
+		wasRefused := next.Verb != bucket.Send && next.Verb != bucket.Done && c.lost == nil
+		if wasRefused && mayBeLate {
 			mayBeLate = false // once
 			var cancel context.CancelFunc
 			checks, cancel = outlast(ctx, min(leastLate+lateTrips*time.Since(c.began), mostLate))
@@ -114,7 +155,12 @@ func (b *Bucket) complete(ctx context.Context, c *call, w attempter, next bucket
 		case bucket.Send:
 			result = c.send(ctx, w, next.NewID)
 		case bucket.Wait:
-			giveUp := c.next(ctx, b, c.failure)
+			var giveUp error
+			if c.lost == nil {
+				giveUp = c.next(ctx, b, c.failure)
+			} else {
+				ctx, giveUp = c.prepareRepeat(ctx, b)
+			}
 			result, c.failure = bucket.Waited{GivesUp: giveUp != nil}, cmp.Or(giveUp, c.failure)
 		case bucket.ReadKey:
 			result = c.recheck(checks, w, next.ForProof)
@@ -169,8 +215,13 @@ func (c *call) send(ctx context.Context, w attempter, newID bool) bucket.Result 
 	switch {
 	case err == nil:
 		return bucket.Stored{Revision: last - c.rest}
+	case errors.Is(err, kv.ErrOutcomeUnknown) && replyIsLost(err):
+		c.lost = cmp.Or(c.lost, err)
+		return bucket.Lost{Expected: refused.Expected}
 	case errors.Is(err, kv.ErrOutcomeUnknown):
 		return bucket.Unanswered{}
+	case c.lost != nil && errors.Is(err, bucket.ErrReadAgain): // the caller must not start over, with another ID
+		refused.Cause = bucket.Passing
 	}
 	if api, ok := errors.AsType[*APIError](err); ok && refused.Open {
 		c.refusal = api
@@ -250,6 +301,8 @@ func (c *call) outcome(done bucket.Action) (kv.Version, error) {
 		return kv.Revision(done.Revision + c.rest), nil
 	case done.Outcome == bucket.OutcomeAbsent, errors.Is(c.failure, kv.ErrOutcomeUnknown):
 		return kv.Version{}, c.failure
+	case c.lost != nil:
+		return kv.Version{}, c.lost
 	}
 	err := errMaybeDeposed
 	if c.refusal != nil {

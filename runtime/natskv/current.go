@@ -281,7 +281,7 @@ func (b *Bucket) mark(ctx context.Context, attempt int, further nats.Header) (pu
 	_, h := deleteHeader(false)
 	maps.Copy(h, further)
 	key := kv.CheckKey(int(b.checks.Add(1) % protocol.FenceKeys))
-	ack, err := b.publish(ctx, "confirm leader", b.message(key, nil, h), b.api.exchange)
+	ack, err := b.publish(ctx, "confirm leader", b.message(key, nil, h), false, b.api.exchange)
 	b.noteMarkerRefused(err)
 	return ack, err
 }

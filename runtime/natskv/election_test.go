@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/testkit"
@@ -48,6 +49,31 @@ func TestWatchOutlastsAnElection(t *testing.T) {
 		wantErr(t, testkit.Receive(t, "the end of a watch whose bucket gets no primary", ended), kv.ErrWatchLost)
 		if took := time.Since(began); took > 16*time.Second {
 			t.Errorf("a bucket without a primary was noticed after %v of virtual time", took)
+		}
+	})
+}
+
+func TestAClientLeavesItsServerOnlyAfterAnElectionWouldHaveEnded(t *testing.T) {
+	natstest.Virtual(t, func(t *testing.T) {
+		r := newRig(t, natskv.BucketConfig{})
+		var replicas natstest.Replicas
+		replicas.Claimed.Store(true)
+		// The tap takes the place of both addresses.
+		nc := testkit.Value(natstest.Connect("nats://a.invalid,nats://b.invalid", replicas.Tap(r.Server, "KV_b"),
+			nats.SkipHostLookup()))
+		t.Cleanup(nc.Close)
+		js := testkit.Value(jetstream.New(nc))
+		b := testkit.Value(natskv.Bind(testkit.Context(t), js, "b", natskv.BucketConfig{}))
+		for _, c := range []struct {
+			silence time.Duration
+			moves   uint64
+		}{{5 * time.Second, 0}, {10200 * time.Millisecond, 0}, {12 * time.Second, 1}} {
+			replicas.Electing.Store(true)
+			time.AfterFunc(c.silence, func() { replicas.Electing.Store(false) })
+			testkit.Value(b.Info(testkit.Context(t)))
+			if got := nc.Stats().Reconnects; got != c.moves {
+				t.Errorf("after %v without a leader the client has moved %d times, want %d", c.silence, got, c.moves)
+			}
 		}
 	})
 }

@@ -1,6 +1,7 @@
 package natskv
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strconv"
@@ -55,18 +56,17 @@ func (b *Bucket) checkInTime(ctx context.Context) error {
 	return nil
 }
 
-// checkCommitInTime is checkInTime for the last message of a batch. It reads the record itself if need be, because an abandoned
-// batch counts toward the server's limit for ten seconds.
-func (b *Bucket) checkCommitInTime(ctx context.Context) error {
+// renewFenceRead is checkInTime for a write that can't start over. It reads the record itself if need be, and returns
+// the context of a write that relies on that read.
+func (b *Bucket) renewFenceRead(ctx context.Context) (context.Context, error) {
 	if b.checkInTime(ctx) == nil {
-		return nil
+		return ctx, nil
 	}
 	read := bucket.FenceRead{Began: time.Now()}
-	_, found, err := b.fenceEntry(ctx, 0)
-	if err == nil && (found || read.Expired()) {
-		return bucket.ErrReadAgain
+	if _, found, err := b.fenceEntry(ctx, 0); found || err != nil {
+		return ctx, cmp.Or(err, bucket.ErrReadAgain)
 	}
-	return err
+	return read.In(ctx), nil
 }
 
 // storedFence is the stored fence record, and the state of the stream after it was read.

@@ -84,6 +84,7 @@ func (w *watch) deliverLocked(m *nats.Msg, key string) {
 		late := w.isLate(ack.StreamSeq, ack.UnixNano)
 		w.in.lagged = w.in.lagged || ack.StreamSeq != w.in.last.rev+1 && (late || w.in.late)
 		w.in.late = late
+		w.b.api.reach.noteStored(ack.StreamSeq)
 		w.in.gapped = w.in.gapped || ack.StreamSeq != w.in.last.rev+1
 		w.in.last = mark{received: ack.ConsumerSeq, rev: ack.StreamSeq, pending: ack.Pending, nano: ack.UnixNano}
 	}

@@ -1,6 +1,7 @@
 package natskv
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -26,7 +27,22 @@ const (
 var (
 	errNoLeader      = errors.New("the bucket has no stream leader that accepts writes")
 	errLeaderChanged = errors.New("the bucket's stream leader changed")
+	errNoReply       = errors.New("the bucket's stream leader answers requests, but has not answered the write")
 )
+
+const (
+	// leastOverdue is the shortest time after which a write's reply is overdue. A slow link gets up to resendEvery.
+	leastOverdue = 500 * time.Millisecond
+	// replyLost is when a reply counts as lost although the leader is the same, as after a leaf node has reconnected.
+	// A leader that is only slow should have answered by then, since a refusal of the next attempt proves less.
+	replyLost = 6 * time.Second
+)
+
+// replyIsLost reports whether err ended the wait for a reply that another attempt may get.
+func replyIsLost(err error) bool {
+	return errors.Is(err, errLeaderChanged) || errors.Is(err, errNoReply) || errors.Is(err, nats.ErrDisconnected) ||
+		isSocketError(err)
+}
 
 // leaderless reports whether err means that no leader received the message.
 func leaderless(err error) bool {
@@ -54,7 +70,7 @@ func (r *retries) next(ctx context.Context, b *Bucket, why error) error {
 	}
 	electing := false
 	if leaderless(why) {
-		ask, cancel := context.WithTimeout(ctx, leaderWait+time.Second) // long enough to try another server
+		ask, cancel := context.WithTimeout(ctx, leaderWait+time.Second) // long enough to count as a stall
 		_, err := b.readSettings(ask)
 		cancel()
 		missing := errors.Is(err, kv.ErrBucketNotFound)
@@ -93,25 +109,57 @@ func leaderOf(info *jetstream.StreamInfo) string {
 	return ""
 }
 
+// askLeader waits until the settings are those that a stream leader has reported since a time. All waiting writes share
+// one request.
+func (b *Bucket) askLeader(ctx context.Context, since time.Time) error {
+	select {
+	case b.asking <- struct{}{}:
+		defer func() { <-b.asking }()
+	case <-ctx.Done():
+		return b.api.withDialFailure(ctx.Err())
+	}
+	for !b.settings.Load().read.After(since) {
+		if _, err := b.readSettings(ctx); !errors.Is(err, nats.ErrDisconnected) || ctx.Err() != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // whileLeading returns a context that also ends, with errLeaderChanged, when an answer is overdue and the stream has a
 // new leader. The answer of a leader that hung or was cut off would never come.
-func (b *Bucket) whileLeading(ctx context.Context) (_ context.Context, stop func()) {
-	before := b.settings.Load()
+//
+// If the caller repeats its write, giving up costs little. The context then ends sooner, and also with errNoReply.
+func (b *Bucket) whileLeading(ctx context.Context, repeats bool) (_ context.Context, stop func()) {
 	if b.unreplicated() {
 		return ctx, func() {}
 	}
+	reach, sent := b.api.reach, time.Now()
+	before, acks, patience := cmp.Or(reach.lastInfo(), b.settings.Load().StreamInfo), reach.acks.Load(), resendEvery
+	if reach.isReplicated() && !b.api.heartbeats {
+		patience = reach.replyPatience()
+	}
 	ctx, cancel := context.WithCancelCause(ctx)
-	overdue := time.AfterFunc(resendEvery, func() {
-		for ctx.Err() == nil {
-			if b.checkingLeader.CompareAndSwap(false, true) { // one request for all waiting writes
-				_, _ = b.readSettings(ctx) // without an answer the write goes on waiting
-				b.checkingLeader.Store(false)
-			}
-			if b.unreplicated() {
+	overdue := time.AfterFunc(patience, func() {
+		since := sent.Add(patience / 2)
+		if reach.acks.Load() == acks && !b.settings.Load().read.After(since) {
+			reach.noteLeaderless()
+		}
+		for changed := false; ctx.Err() == nil; {
+			err := b.askLeader(ctx, since) // without an answer the write goes on waiting
+			since = time.Now()
+			leader := leaderOf(b.settings.Load().StreamInfo)
+			changed = changed || (err == nil && leader != "" && leader != leaderOf(before))
+			switch waited := since.Sub(sent); {
+			case b.unreplicated():
 				return
-			}
-			if now := leaderOf(b.settings.Load().StreamInfo); now != "" && now != leaderOf(before.StreamInfo) {
+			case err != nil:
+			case changed && (repeats || waited >= resendEvery):
 				cancel(errLeaderChanged)
+			case repeats && waited >= replyLost:
+				if backoff.Sleep(ctx, patience) == nil { // after a stall, both replies come at once
+					cancel(errNoReply)
+				}
 			}
 			_ = backoff.Sleep(ctx, resendEvery/2)
 		}

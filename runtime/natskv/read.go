@@ -45,9 +45,9 @@ func (b *Bucket) entry(ctx context.Context, key string) (e kv.Entry, found bool,
 	if err := b.ready(ctx); err != nil {
 		return kv.Entry{}, false, err
 	}
-	msg, found, err := b.read(ctx, msgGetRequest{LastFor: b.prefix + key})
+	msg, found, err := b.readMessage(ctx, msgGetRequest{LastFor: b.prefix + key})
 	if err != nil {
-		return kv.Entry{}, false, fmt.Errorf("%q: %w", key, asBucketError(b.name, err))
+		return kv.Entry{}, false, fmt.Errorf("%q: %w", key, err)
 	}
 	if !found || (invalid != nil && msg.Subject != b.prefix+key) { // the request's JSON alters invalid UTF-8
 		return kv.Entry{}, false, invalid

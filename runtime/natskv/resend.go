@@ -7,6 +7,7 @@ import (
 	"math"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
@@ -22,8 +23,11 @@ const (
 	resendEvery = 2 * time.Second
 	// noLeaderPause is the pause after an answer that says there is no leader.
 	noLeaderPause = 250 * time.Millisecond
-	// leaderWait is how long a bucket's leader may be unreachable before another server is tried.
+	// leaderWait is how long one look for a bucket's leader may take.
 	leaderWait = 4 * time.Second
+	// stallWait is when a request for the leader counts as stalled. After moveWait, another server is tried. That is
+	// after the longest ordinary election, and before a watch gives up at bucket.ElectionWait.
+	stallWait, moveWait = 3500 * time.Millisecond, 10 * time.Second
 	// maxBackoff caps the waits that double after each failure.
 	maxBackoff = time.Minute
 
@@ -183,11 +187,18 @@ type reach struct {
 
 	imports imports
 
+	// stored is the highest revision that is known to be stored, and acks counts the acknowledged writes.
+	stored, acks atomic.Uint64
+	// leaderless is when the bucket last seemed to have no leader. It is nil once one has answered.
+	leaderless atomic.Pointer[time.Time]
+
 	mu         sync.Mutex
 	replicated bool
 	cutOff     bool // the server reported no contact with its cluster's leader
 	moves      int  // forced reconnects since the leader last answered
 	movedAt    time.Time
+	stalled    bucket.Span   // the stalled requests since then
+	roundTrip  time.Duration // of its last answer
 	unanimous  bucket.Unanimity
 	leading    bucket.Tenure
 	info       *jetstream.StreamInfo // the leader's last one, without its subjects
@@ -200,10 +211,37 @@ func (r *reach) note(info *jetstream.StreamInfo, during bucket.Span) {
 	r.unanimous = r.unanimous.After(unanimousLeader(info), during)
 	r.leading = r.leading.After(reportOf(info), during.Ended)
 	if fromLeader(info) {
-		r.moves, r.cutOff = 0, false
+		r.leaderless.Store(nil)
+		r.moves, r.cutOff, r.stalled, r.roundTrip = 0, false, bucket.Span{}, during.Ended.Sub(during.Began)
 		r.info = new(*info)
 		r.info.State.Subjects = nil
 	}
+}
+
+func (r *reach) noteStored(revision uint64) {
+	for known := r.stored.Load(); known < revision && !r.stored.CompareAndSwap(known, revision); {
+		known = r.stored.Load()
+	}
+}
+
+func (r *reach) noteAck(revision uint64) {
+	r.noteStored(revision)
+	r.acks.Add(1)
+	r.leaderless.Store(nil)
+}
+
+// noteLeaderless makes writes wait until the leader has answered.
+func (r *reach) noteLeaderless() {
+	if r.isReplicated() {
+		r.leaderless.Store(new(time.Now()))
+	}
+}
+
+// replyPatience returns the time after which the reply to a write is overdue.
+func (r *reach) replyPatience() time.Duration {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return min(max(leastOverdue, 4*r.roundTrip), resendEvery)
 }
 
 // lastInfo returns the stream's latest info, or nil.
@@ -236,10 +274,31 @@ func (r *reach) unanimity() bucket.Unanimity {
 
 // tryAnotherServer reconnects if another known server may reach the bucket's leader. A server that is cut
 // off from its cluster keeps its clients, so nothing else would move them. Repeated moves back off to one a minute.
-func (a api) tryAnotherServer() {
-	if a.nc.Opts.AllowReconnect && a.nc.IsConnected() && len(a.nc.Servers()) > 1 && a.reach.startMove() {
+//
+// From here an election looks the same, and a move would lose the replies of the writes that have waited for it. So the
+// silence must outlast one. stalled is how long the caller's request has waited since the last call.
+func (a api) tryAnotherServer(ctx context.Context, stream string, stalled time.Duration) {
+	if !a.reach.outlastsElection(stalled) || !a.nc.Opts.AllowReconnect || len(a.nc.Servers()) <= 1 {
+		return
+	}
+	last, cancel := context.WithTimeout(ctx, stalled/8) // the election may have ended since the last request
+	defer cancel()
+	_, err := a.streamInfoOnce(last, stream, nil)
+	if err != nil && ctx.Err() == nil && a.nc.IsConnected() && a.reach.startMove() {
 		_ = a.nc.ForceReconnect() // fails only on a closed connection
 	}
+}
+
+// outlastsElection notes a stalled request, and reports whether the leader has been silent for longer than an election.
+func (r *reach) outlastsElection(stalled time.Duration) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	now := time.Now()
+	if now.Sub(r.stalled.Ended) > maxBackoff {
+		r.stalled.Began = now.Add(-stalled)
+	}
+	r.stalled.Ended = now
+	return now.Sub(r.stalled.Began) >= moveWait
 }
 
 // startMove reports whether a move is due, and counts it if so.

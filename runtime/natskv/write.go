@@ -111,7 +111,9 @@ func (b *Bucket) write(ctx context.Context, name string, op kv.BatchOp) (kv.Vers
 	// an ID only while a replica is silent.
 	deduplicate := fence != 0 || isConditional(&op) || b.api.reach.mayHaveTwoLeaders()
 	s := &singleWrite{b: b, value: op.Value, header: b.opHeader(&op), decide: preconditionOf(&op), fence: fence}
-	return b.writeAs(ctx, b.newCall(name, op.Key, messageSize(s.header, s.value), deduplicate), s)
+	c := b.newCall(name, op.Key, messageSize(s.header, s.value), deduplicate)
+	c.guard(b, op)
+	return b.writeAs(ctx, c, s)
 }
 
 // prepareForRaces learns who leads the stream before a conditional write to a server that can't deduplicate. There a
@@ -173,7 +175,7 @@ func (b *Bucket) writeAs(ctx context.Context, c *call, s *singleWrite) (_ kv.Ver
 func (s *singleWrite) attempt(ctx context.Context, c *call) (seq uint64, r bucket.Refused, err error) {
 	b := s.b
 	s.header, s.check = c.identify(s.header), b.checkOf(s.fence)
-	seq, err = b.publishUnder(ctx, c.op, b.message(c.key, s.value, s.check.header(b, s.header, s.expect)), s.fence)
+	seq, err = b.publishUnder(ctx, c, b.message(c.key, s.value, s.check.header(b, s.header, s.expect)), s.fence)
 	if err == nil {
 		return seq, r, nil
 	}
@@ -202,6 +204,7 @@ func (s *singleWrite) recheck(ctx context.Context, c *call, forProof bool) (r bu
 		return r, fmt.Errorf("%s: %w", c.op, err)
 	}
 	if c.write.OwnKey && !forProof {
+		r.Adopted = bucket.Adopt(s.expect, r.Expect)
 		s.expect, c.corrected = r.Expect, r.Expect != s.expect
 	}
 	return r, nil
@@ -270,8 +273,10 @@ type pubAck struct {
 	Duplicate bool `json:"duplicate"`
 }
 
-// publish sends the message once, through exchange, and reads the acknowledgement.
-func (b *Bucket) publish(ctx context.Context, op string, msg *nats.Msg, exchange natsperm.Requester) (pubAck, error) {
+// publish sends the message once, through exchange, and reads the acknowledgement. repeats is as for whileLeading.
+func (b *Bucket) publish(
+	ctx context.Context, op string, msg *nats.Msg, repeats bool, exchange natsperm.Requester,
+) (pubAck, error) {
 	key, value, h := msg.Subject[len(b.putPrefix):], msg.Data, msg.Header
 	if err := b.awaitSendable(ctx); err != nil {
 		return pubAck{}, err
@@ -279,13 +284,13 @@ func (b *Bucket) publish(ctx context.Context, op string, msg *nats.Msg, exchange
 	if err := b.checkInTime(ctx); err != nil && !kv.Reserved(key) { // a marker may follow a fence
 		return pubAck{}, err
 	}
-	ctx, stop := b.whileLeading(ctx)
+	ctx, stop := b.whileLeading(ctx, repeats)
 	defer stop()
 	reply, err := exchange(ctx, msg)
 	if err != nil {
 		if isNoAnswer(err) {
-			if context.Cause(ctx) == errLeaderChanged {
-				err = errLeaderChanged
+			if cause := context.Cause(ctx); cause == errLeaderChanged || cause == errNoReply {
+				err = cause
 			}
 			return pubAck{}, &OutcomeUnknownError{Op: op, Key: key, Err: err}
 		}
@@ -304,12 +309,21 @@ func (b *Bucket) publish(ctx context.Context, op string, msg *nats.Msg, exchange
 	if ack.Seq == 0 {
 		return pubAck{}, &OutcomeUnknownError{Op: op, Key: key, Err: errUnparsable}
 	}
+	b.api.reach.noteAck(ack.Seq)
 	return ack.pubAck, nil
 }
 
 // awaitSendable returns nil once a message would be sent at once. While the client reconnects it would keep the message,
 // and send it even after the caller has given up. The outcome of every write in an outage would then be unknown.
+//
+// The same goes for an election. Behind a leaf node or an import, no server reports that nobody has got the message.
 func (b *Bucket) awaitSendable(ctx context.Context) error {
+	if since := b.api.reach.leaderless.Load(); since != nil && !b.api.heartbeats && !b.api.isUrgent(ctx) {
+		// After any other error, the attempt itself finds out what is wrong.
+		if err := b.askLeader(ctx, *since); err != nil && ctx.Err() != nil {
+			return bucket.NotWritten(fmt.Errorf("%w: %w", errNoLeader, err))
+		}
+	}
 	for !b.api.isUrgent(ctx) && b.api.nc.IsReconnecting() { // an urgent message can take a second connection
 		if err := b.connected(ctx); err != nil && ctx.Err() != nil {
 			return fmt.Errorf("%w: %s: %w", ErrNotConnected, natsdial.WhyDown(b.api.nc), ctx.Err())

@@ -13,14 +13,17 @@ import (
 // delayed, and the writer takes the first reply. A rival writes the key meanwhile, and reads may be stale. A replica
 // may be down, so that the stream's info proves nothing by itself.
 //
+// The reply to one attempt may be lost. The servers may then restart, and forget the IDs of overwritten messages.
+//
 // The writer takes exactly the steps that bucket.Write names.
 //
 // Not modelled: a key whose messages are removed during the call, a copy that is delayed beyond the duplicate window,
-// and a leader that forgets an ID sooner.
+// and a leader that forgets an ID although no reply was lost.
 
 const (
 	tlLog      = 10
 	tlAttempts = 3
+	tlRivals   = 2
 	tlWindow   = time.Minute
 )
 
@@ -50,7 +53,9 @@ type tlState struct {
 	forgotten       uint8 // the length of the log when the duplicate window passed
 	deposed, hadTwo bool  // hadTwo: it existed at some time during the call
 	wasDeposed      bool
-	late, lostOne   bool // the window has passed; the reply to a marker was lost
+	late, lostOne   bool  // the window has passed; the reply to a marker was lost
+	lostReply       bool  // to an attempt
+	restartedAt     uint8 // the length of the log at the restart
 
 	expect, sent, id uint8
 	flying           [tlAttempts]tlCopy
@@ -91,6 +96,7 @@ const (
 	tlTrue      = "a call that succeeds is stored"
 	tlDefinite  = "with one leader and no lost reply, a call has a definite outcome"
 	tlRecovered = "a call that a deposed leader has refused succeeds"
+	tlSettled   = "a call whose reply is lost succeeds, if it has no rival and its attempts suffice"
 )
 
 // revision returns the key's revision in the first n entries of the log.
@@ -118,7 +124,8 @@ func (s *tlState) stored() (count int) {
 // original returns the revision of the message by which a leader with the first n entries recognizes an ID, or 0.
 func (w *tlWorld) original(s *tlState, n, id uint8) uint8 {
 	for i := s.forgotten; i < n && w.deduplicates; i++ {
-		if s.log[i].id == id && id != 0 {
+		overwritten := s.log[i].kind == tlMarker || w.fenced || w.revision(s, s.restartedAt) != i+1
+		if forgot := i < s.restartedAt && overwritten; s.log[i].id == id && id != 0 && !forgot {
 			return i + 1
 		}
 	}
@@ -158,6 +165,17 @@ func (w *tlWorld) next(s tlState, a tlAction) (tlState, bool) {
 		underWay := s.next.Verb == bucket.Send || s.flying != [tlAttempts]tlCopy{}
 		ok = w.deduplicates && !s.late && s.sent > 0 && !underWay
 		s.late, s.forgotten = true, s.n
+	case "the reply is lost", "the attempt is lost":
+		if ok = s.waiting && !s.lostReply; ok {
+			if a.verb == "the attempt is lost" {
+				s.flying[s.sent-1] = tlCopy{}
+			}
+			s.waiting, s.atOld, s.lostReply = false, false, true
+			w.step(&s, bucket.Lost{Expected: uint64(s.expect)})
+		}
+	case "restart": // which drops the copies on their way
+		ok = w.deduplicates && s.lostReply && s.restartedAt == 0 && !s.waiting
+		s.restartedAt, s.flying = s.n, [tlAttempts]tlCopy{}
 	case "arrive", "arrive while busy":
 		if ok = s.flying[a.n].id != 0; ok {
 			w.arrive(&s, a.n, a.verb != "arrive")
@@ -260,6 +278,9 @@ func (w *tlWorld) begin(s *tlState, n uint8) {
 	if w.deduplicates {
 		s.write.Window = tlWindow
 	}
+	if s.write.After = uint64(n); !w.fenced {
+		s.write.Guarded = s.write.Window
+	}
 	if !w.creates {
 		s.expect = w.revision(s, n)
 	}
@@ -288,6 +309,7 @@ func (w *tlWorld) readKey(s *tlState, n uint8, forProof bool) (r bucket.KeyRead)
 		r.Follows = !r.Own && last.after == s.expect
 	}
 	if r.Holds && !forProof {
+		r.Adopted = bucket.Adopt(uint64(s.expect), r.Expect)
 		s.expect = revision
 	}
 	return r
@@ -319,11 +341,12 @@ func (w *tlWorld) model() modelcheck.Model[tlState, tlAction] {
 		return s.next.Verb == bucket.Done && s.next.Outcome == outcome
 	}
 	return modelcheck.Model[tlState, tlAction]{
-		Name: w.name, Init: []tlState{{log: [tlLog]tlEntry{{kind: tlOther}}, n: 1, others: 2}}, Next: w.next,
+		Name: w.name, Init: []tlState{{log: [tlLog]tlEntry{{kind: tlOther}}, n: 1, others: tlRivals}}, Next: w.next,
 		Actions: func(_ tlState, out []tlAction) []tlAction {
 			for _, verb := range []string{
 				"put", "delete", "purge", "depose", "step down", "the window passes", "deposed refuses",
-				"deposed is busy", "act", "act with the other answer",
+				"deposed is busy", "act", "act with the other answer", "the reply is lost", "the attempt is lost",
+				"restart",
 			} {
 				out = append(out, tlAction{verb: verb})
 			}
@@ -342,7 +365,12 @@ func (w *tlWorld) model() modelcheck.Model[tlState, tlAction] {
 				return !ends(s, bucket.OutcomeStored) || s.log[s.next.Revision-1].kind == tlOwn
 			}),
 			modelcheck.Always(tlDefinite, func(s tlState) bool {
-				return !ends(s, bucket.OutcomeUnknown) || s.hadTwo || s.late
+				return !ends(s, bucket.OutcomeUnknown) || s.hadTwo || s.late || s.lostReply
+			}),
+			modelcheck.Always(tlSettled, func(s tlState) bool {
+				isUpdate := w.deduplicates && !w.fenced && !w.creates
+				undisturbed := s.others == tlRivals && !s.late && s.sent < tlAttempts
+				return !isUpdate || !undisturbed || !ends(s, bucket.OutcomeUnknown)
 			}),
 			modelcheck.Sometimes(tlRecovered, func(s tlState) bool {
 				return ends(s, bucket.OutcomeStored) && s.refused
@@ -391,5 +419,10 @@ func twoLeadersMutations() (all []modelcheck.Mutation) {
 	add(tlFenced, "the duplicate window is ignored", tlOnce, tlForge{stopsClock: true}, tlNever)
 	add(tlCreate, "the ID is not used for a short window", tlDefinite, window(0), tlTrue)
 	add(tlCreate.withoutIDs(), "a leader's tenure proves nothing", tlDefinite, tlForge{noTenure: true})
+	guarded := func(d time.Duration) tlForge { return tlForge{begin: func(w *bucket.Write) { w.Guarded = d }} }
+	add(tlUpdate, "a lost reply ends the call", tlSettled, guarded(0))
+	add(tlFenced, "a put is repeated after a lost reply", tlOnce, guarded(tlWindow))
+	add(tlCreate, "any delete marker predates the call", tlOnce,
+		tlForge{begin: func(w *bucket.Write) { w.After = tlLog }})
 	return append(all, soleLeaderMutations()...)
 }

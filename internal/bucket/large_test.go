@@ -8,7 +8,8 @@ import (
 
 func TestLargeKeysSurviveInTheirRecord(t *testing.T) {
 	var before, after bucket.LargeKeys
-	if after.Merge("damaged"); after.MayHave("") {
+	after.Merge("damaged")
+	if after.MayHave("") {
 		t.Fatalf("a damaged record gave the set %q, want an empty one", after.Record())
 	}
 	before.Add("a")

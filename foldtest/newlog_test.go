@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -47,6 +48,7 @@ func withChangedWorlds(t *testing.T, test func(*testing.T, *changedWorld), opts 
 
 // change replaces or rewinds the bucket, fills it up to the old revision, and lets the node react.
 func (w *changedWorld) change(faults ...kvtest.Fault) {
+	synctest.Wait() // until the old watch is inside Next, it could take a fault that is meant for the new one
 	w.bucket.Inject(kvtest.Fault{At: kvtest.PointOpen, Delay: time.Second})
 	w.bucket.Inject(faults...)
 	if w.want == runtime.ErrLogReplaced {

@@ -139,13 +139,6 @@ func (f *exportFlags) exportStore(ctx context.Context, env func(string) string, 
 		return m, err
 	}
 	defer func() { err = errors.Join(err, s.Close()) }()
-	// A running node refuses the copy itself, and a copy lacks the mark of an empty bucket.
-	if _, isCopy := s.(*liveCopy); !isCopy && neverLoaded(s) {
-		return m, &cli.Error{
-			Code: cli.ExitFailed, Err: fmt.Errorf("%s has never reached its bucket, so it has no rows", dir),
-			Advice: "start its node while NATS is up, or export another store",
-		}
-	}
 	if d != nil {
 		labels, err := layout.ReadLabels(s)
 		if err != nil {
@@ -162,12 +155,17 @@ func (f *exportFlags) exportStore(ctx context.Context, env func(string) string, 
 		fmt.Fprintln(prog.to, "fold: warning: the store's first load is incomplete, so the artifact lacks rows; "+
 			"for a backup, export again once the node is live")
 	}
+	if mayBeUnloaded(s) {
+		fmt.Fprintln(prog.to, "fold: warning: the store has no rows, and may never have reached its bucket; "+
+			"unless the bucket is empty, export again once the node is live")
+	}
 	prog.step("exporting")
 	return artifact.Export(ctx, s, to, artifact.ExportOptions{})
 }
 
-// neverLoaded reports whether a store is empty because its node has not begun a first load.
-func neverLoaded(s store.Store) bool {
+// mayBeUnloaded reports whether a store shows no sign of a first load. That does not justify a refusal: an artifact
+// lacks the mark of an empty bucket, so a store that was imported from one looks the same.
+func mayBeUnloaded(s store.Store) bool {
 	hasRows, err := store.HasAny(s, store.SpaceData) // the export reports a store that can't be read
 	return s.Cursor().IsNone() && err == nil && !hasRows && !layout.WasEmpty(s, nil)
 }

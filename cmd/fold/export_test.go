@@ -90,16 +90,40 @@ func TestAnExportOfAHalfLoadedStoreWarns(t *testing.T) {
 	holdsAll(t, export(), warning)
 }
 
-func TestAStoreThatHasNeverLoadedIsNotExported(t *testing.T) {
+func TestAnExportOfAStoreThatHasNeverLoadedWarns(t *testing.T) {
 	path := t.TempDir()
 	s := testkit.Value(pebblestore.Open(path, pebblestore.Options{BallastBytes: -1}))
 	testkit.Must(t, s.Close())
-	export := func() result { return run(t, nil, "export", path, "--to", filepath.Join(t.TempDir(), "a")) }
-	if r := export(); r.code != cli.ExitFailed || !strings.Contains(r.err, "has never reached its bucket") {
-		t.Errorf("the export exits with %d and says %q, want a refusal", r.code, r.err)
+	r := run(t, nil, "export", path, "--to", filepath.Join(t.TempDir(), "a"))
+	holdsAll(t, r.err, "warning", "may never have reached its bucket")
+}
+
+func TestAnEmptyBucketIsExportedAgainAfterAnImport(t *testing.T) {
+	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
+	for _, kind := range []string{storePebble, storeLog} {
+		t.Run(kind, func(t *testing.T) {
+			path, _ := w.fold(t, kind)
+			for i, verb := range []string{"export", "import", "export", "import"} {
+				to := filepath.Join(t.TempDir(), verb)
+				r := run(t, nil, verb, path, "--to", to)
+				if r.code != cli.ExitOK {
+					t.Fatalf("step %d: fold %s exits with %d and says %q, want success", i, verb, r.code, r.err)
+				}
+				if i == 0 && strings.Contains(r.err, "warning") {
+					t.Errorf("the export of the node's own store says %q, want no warning", r.err)
+				}
+				path = to
+			}
+		})
 	}
-	layout.SaveEmpty(s, nil, true)
-	if r := export(); r.code != cli.ExitOK {
-		t.Errorf("the export of an empty bucket exits with %d and says %q, want success", r.code, r.err)
-	}
+}
+
+func TestAStoreWithoutACursorReplacesNoPublishedRows(t *testing.T) {
+	w, s := newWorld(t, natskv.BucketConfig{}, natstest.Options{}), newShelf(t)
+	withoutRows, _ := w.fold(t, storeLog)
+	w.put(t, "a")
+	withRows, _ := w.fold(t, storeLog)
+	w.publish(t, s, withRows)
+	r := run(t, nil, "export", withoutRows, "--publish", s.url, "--key", "node/a", "--server", w.srv.URL())
+	holdsAll(t, r.out, "It was not published")
 }

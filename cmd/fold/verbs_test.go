@@ -12,7 +12,6 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/cli"
-	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/internal/testkit/s3test"
@@ -200,7 +199,6 @@ func TestExportLeavesTheStore(t *testing.T) {
 		if err := s.Close(); err != nil {
 			t.Fatal(err)
 		}
-		layout.SaveEmpty(s, nil, true) // as after the load of an empty bucket
 		if r := run(t, nil, "export", dir, "--to", to); r.code != cli.ExitOK {
 			t.Errorf("code %d, %s", r.code, r.err)
 		}

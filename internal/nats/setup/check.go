@@ -43,6 +43,7 @@ func (b *Bucket) Check(ctx context.Context, want Wanted) (*Report, error) {
 		b.checkAbsent(ctx, r)
 	} else {
 		settings = &info.Config
+		r.add(b.replicaVersionFindings(info)...)
 		r.add(b.wantedFindings(info, want)...)
 		r.add(b.dataFindings(ctx, info)...)
 		absent = b.checkSides(ctx, r, b.checkMirror(ctx, r, info, want), want)

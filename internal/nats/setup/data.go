@@ -171,7 +171,7 @@ func (b *Bucket) featureFindings(info *jetstream.StreamInfo) (all []Finding) {
 		if jsapi.Clustered(info) {
 			purpose += " once every server runs nats-server 2.12.1 or later"
 		}
-		note("batches", purpose, "--batches", "allows no batches, fences or elections")
+		note("batches", purpose, "--batches", "allows no batches, fences or Lead")
 	}
 	if c.MaxAge > 0 && c.SubjectDeleteMarkerTTL == 0 && (c.Storage == jetstream.FileStorage || !c.AllowMsgTTL) {
 		note("markers", "for fences and elections", "--marker-ttl 1s", "has a max age and no markers, so it can't keep a fencing token")

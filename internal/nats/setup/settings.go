@@ -88,7 +88,7 @@ func featureSettings() []Setting {
 		format: func(c *config) string { return c.SubjectDeleteMarkerTTL.String() },
 		field:  func(c *config) (string, any) { return "subject_delete_marker_ttl", c.SubjectDeleteMarkerTTL },
 	}, {
-		Flag: "batches", Usage: "allow atomic batches, which fences and elections need too", Switch: true,
+		Flag: "batches", Usage: "allow atomic batches, which fences and Lead need too", Switch: true,
 		parse: func(c *config, text string) error {
 			return parseChoice(&c.AllowAtomicPublish, text, "true", true, "false", false)
 		},

@@ -26,9 +26,26 @@ func TestVersions(t *testing.T) {
 		var got Level
 		for _, f := range versionFindings(version) {
 			got = f.Level
+			if strings.Contains(f.Text, "elections") {
+				t.Errorf("got %q, but Elect works on every supported version", f.Text)
+			}
 		}
 		if got != want {
 			t.Errorf("%s: got %q, want %q", version, got, want)
+		}
+	}
+}
+
+func TestReplicasOn211GetANote(t *testing.T) {
+	b := Of(testkit.Value(jetstream.New(new(nats.Conn))), "edge")
+	for _, c := range []struct {
+		version        string
+		replicas, want int
+	}{{"2.11.0", 2, 1}, {"2.11.17", 3, 1}, {"2.11.17", 1, 0}, {"", 3, 0}, {"2.12.1", 3, 0}, {"next", 3, 0}} {
+		settings := config{Replicas: c.replicas, Metadata: map[string]string{"_nats.ver": c.version}}
+		got := b.replicaVersionFindings(&jetstream.StreamInfo{Config: settings})
+		if len(got) != c.want || c.want > 0 && got[0].Level != Note {
+			t.Errorf("%d replicas on %q: got %v, want %d notes", c.replicas, c.version, got, c.want)
 		}
 	}
 }

@@ -29,14 +29,34 @@ func versionFindings(version string) []Finding {
 	case before(version, 10, 0):
 		f.Level, f.Text = Problem, "is not supported; fold needs 2.10"
 	case before(version, 11, 0):
-		f.Level, f.Text = Note, "has no TTLs, batches, fences or elections"
+		f.Level, f.Text = Note, "has no TTLs, batches, fences or Lead"
 	case before(version, 12, 0):
-		f.Level, f.Text = Note, "has no batches, fences or elections"
+		f.Level, f.Text = Note, "has no batches, fences or Lead"
 	case before(version, 12, 1):
-		f.Level, f.Text = Problem, "checks the conditions of a batch against the wrong key, so fold refuses such batches, and most fences and elections"
+		f.Level, f.Text = Problem, "checks the conditions of a batch against the wrong key, "+
+			"so fold refuses such batches, and most fences and calls of Lead"
 	default:
 		return nil
 	}
 	f.Text = "nats-server " + version + " " + f.Text
 	return []Finding{f}
+}
+
+// replicaVersionFindings warns of a replicated bucket on 2.11. It is a note, so that scripts keep their exit codes.
+func (b *Bucket) replicaVersionFindings(info *jetstream.StreamInfo) []Finding {
+	if info.Config.Replicas <= 1 {
+		return nil
+	}
+	versions := []string{versionOf(info)}
+	if nc := b.js.Conn(); info.Cluster != nil && info.Cluster.Name == nc.ConnectedClusterName() {
+		versions = append(versions, nc.ConnectedServerVersion())
+	}
+	for _, version := range versions {
+		if before(version, 12, 0) && !before(version, 11, 0) {
+			const text = "has %d replicas on nats-server %s, " +
+				"which can lose acknowledged writes when a server fails or is cut off"
+			return []Finding{b.finding(Note, "version", upgrade, text, info.Config.Replicas, version)}
+		}
+	}
+	return nil
 }

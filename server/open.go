@@ -21,7 +21,8 @@ type Config struct {
 	// URL lists the NATS servers, as for nats.Connect.
 	URL string
 	// Connect holds further connection options, such as credentials and TLS. The node leaves a NATS server that sends
-	// nothing for 6 s, or for three times nats.PingInterval if that is set and longer.
+	// nothing for 6 s, or for three times nats.PingInterval if that is set and longer. Unless these options set the
+	// pause before a reconnect, it grows from 0.1 s to 2 s, and is shortened at random by up to half.
 	Connect []nats.Option
 }
 
@@ -29,7 +30,27 @@ type Config struct {
 // while it is down, so a write is sent immediately or never.
 func (c Config) options() []nats.Option {
 	opts := []nats.Option{nats.Name("nova"), nats.MaxReconnects(-1), nats.IgnoreAuthErrorAbort()}
-	return append(append(opts, c.Connect...), nats.ReconnectBufSize(-1), natsdial.Option(0, 0))
+	opts = append(append(opts, nats.ReconnectWait(unsetWait)), c.Connect...)
+	return append(opts, defaultReconnectPause, nats.ReconnectBufSize(-1), natsdial.Option(0, 0))
+}
+
+// unsetWait marks a ReconnectWait that no option has set. The default of nats.go can't, since a caller may ask for it.
+const unsetWait = -1
+
+// defaultReconnectPause is an option that backs off between reconnects, unless an earlier one has set the pause.
+func defaultReconnectPause(o *nats.Options) error {
+	if o.ReconnectWait != unsetWait {
+		return nil
+	}
+	o.ReconnectWait = nats.DefaultReconnectWait
+	ownJitter := o.ReconnectJitter != nats.DefaultReconnectJitter ||
+		o.ReconnectJitterTLS != nats.DefaultReconnectJitterTLS
+	if o.CustomReconnectDelayCB == nil && !ownJitter {
+		o.CustomReconnectDelayCB = func(round int) time.Duration {
+			return backoff.Shorten(backoff.Double(100*time.Millisecond, round-1, nats.DefaultReconnectWait))
+		}
+	}
+	return nil
 }
 
 const (

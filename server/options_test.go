@@ -10,6 +10,7 @@ import (
 
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/node"
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // TestALinkThatIsDeadIsNoticed: the connection is pinged often unless the options override that, and nothing is ever buffered for
@@ -70,5 +71,27 @@ func TestAnEventStreamsErrorIsAWholeProblem(t *testing.T) {
 	const want = "event: problem\n" + data + "event: error\n" + data
 	if got := w.Body.String(); got != want {
 		t.Errorf("%q\nnot\n%q", got, want)
+	}
+}
+
+func TestReconnectsBackOffUnlessTheCallerSetsThePause(t *testing.T) {
+	pauseWith := func(own ...nats.Option) nats.ReconnectDelayHandler {
+		o := nats.GetDefaultOptions()
+		for _, option := range (Config{Connect: own}).options() {
+			testkit.Must(t, option(&o))
+		}
+		return o.CustomReconnectDelayCB
+	}
+	if pauseWith(nats.ReconnectWait(nats.DefaultReconnectWait)) != nil || pauseWith(nats.ReconnectJitter(0, 0)) != nil {
+		t.Error("got a backoff, want the caller's pause")
+	}
+	pause := pauseWith()
+	if pause == nil {
+		t.Fatal("got the fixed pause of nats.go, want a backoff")
+	}
+	for round, most := range map[int]time.Duration{1: time.Second / 10, 2: time.Second / 5, 1000: 2 * time.Second} {
+		if got := pause(round); got < most/2 || got > most {
+			t.Errorf("round %d: got %v, want %v to %v", round, got, most/2, most)
+		}
 	}
 }

@@ -114,6 +114,9 @@ type remote struct {
 func (r remote) request(caller context.Context, m *nats.Msg) (*response, error) {
 	ctx, cancel := context.WithTimeout(caller, r.s.n.o.ForwardTimeout)
 	defer cancel()
+	ctx, abort := context.WithCancelCause(ctx)
+	defer abort(nil)
+	defer r.onConnectionLoss(abort)()
 	reply, err := natsperm.Request(ctx, r.s.n.nc, m)
 	if denied, ok := errors.AsType[*natsperm.Error](err); ok {
 		all := *denied
@@ -130,7 +133,11 @@ func (r remote) request(caller context.Context, m *nats.Msg) (*response, error) 
 			return nil, err
 		}
 		if caller.Err() == nil {
-			r.s.recordResponse(r.node, false) // only a full timeout counts against the node
+			if cause := context.Cause(ctx); errors.Is(cause, errConnectionLost) {
+				err = cause
+			} else {
+				r.s.recordResponse(r.node, false) // only a full timeout counts against the node
+			}
 			if op := m.Header.Get(hdrOp); op == opReadState || op == opOpen {
 				return nil, nova.NotWritten(fmt.Errorf("%w %s: %w", errUnanswered, r.node, err))
 			}
@@ -236,6 +243,7 @@ type remoteSession struct {
 	lastSeen     time.Time // last message from the leader's node
 	pinged       time.Time // when the pending keep-alive was sent; zero if there is none
 	timer        *time.Timer
+	unwatch      func() // set while batches wait; see onConnectionLoss
 }
 
 // Suffixes of a session's inbox. The results of batches use the batch's index instead.
@@ -270,7 +278,11 @@ func (f *remoteSession) Submit(_ context.Context, records []nova.Record, match *
 		f.err = errNotSubmitted
 		return err
 	}
+	if f.unwatch == nil {
+		f.unwatch = f.r.onConnectionLoss(func(err error) { f.fail(err, true) })
+	}
 	if err := f.r.s.n.nc.PublishMsg(m); err != nil {
+		f.unwatchIfIdle()
 		f.r.s.n.calls.Done()
 		f.err = errNotSubmitted
 		return nova.NotWritten(err)
@@ -281,6 +293,14 @@ func (f *remoteSession) Submit(_ context.Context, records []nova.Record, match *
 	f.waiting[f.next] = done
 	f.next++
 	return nil
+}
+
+// unwatchIfIdle lets a session with no batch in flight outlast a lost connection. The caller must hold mu.
+func (f *remoteSession) unwatchIfIdle() {
+	if len(f.waiting) == 0 && f.unwatch != nil {
+		f.unwatch()
+		f.unwatch = nil
+	}
 }
 
 func (f *remoteSession) onResponse(m *nats.Msg) {
@@ -309,6 +329,7 @@ func (f *remoteSession) onResponse(m *nats.Msg) {
 	f.mu.Lock()
 	done := f.waiting[index]
 	delete(f.waiting, index)
+	f.unwatchIfIdle()
 	f.lastProgress = time.Now()
 	f.lastSeen = f.lastProgress
 	f.mu.Unlock()
@@ -347,6 +368,7 @@ func (f *remoteSession) fail(err error, indefinite bool) {
 	}
 	waiting := f.waiting
 	f.waiting = map[uint64]func(sequencer.Result){}
+	f.unwatchIfIdle()
 	f.timer.Stop()
 	f.mu.Unlock()
 	for _, done := range waiting {

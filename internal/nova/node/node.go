@@ -98,6 +98,8 @@ type Node struct {
 	probes singleflight.Group // of NATS and of each stream
 	calls  sync.WaitGroup     // that wait for their outcome; see beginCall
 	ends   *nats.Subscription // to subjectEnded
+	waits  sync.Map           // the set of *wait
+	chains sync.Map           // the set of *chain
 
 	mu      sync.Mutex
 	streams map[nova.Addr]*Stream
@@ -128,6 +130,7 @@ func New(nc *nats.Conn, js jetstream.JetStream, o Options) (*Node, error) {
 	if n.ends, err = nc.Subscribe(subjectEnded, n.leadEnded); err != nil {
 		return nil, fmt.Errorf("nova node: subscribe to %s: %w", subjectEnded, err)
 	}
+	go n.followConnection(nc.StatusChanged(nats.RECONNECTING, nats.CONNECTED, nats.CLOSED))
 	return n, nil
 }
 

@@ -28,6 +28,10 @@ const linger = 250 * time.Millisecond
 // leadEnded handles a message on subjectEnded.
 func (n *Node) leadEnded(m *nats.Msg) {
 	node, text, _ := strings.Cut(string(m.Data), " ")
+	if text == reconnected && node != n.id {
+		n.abortWaits(node)
+		return
+	}
 	a, err := nova.ParseAddr(text)
 	if err != nil {
 		return

@@ -235,7 +235,7 @@ func (s *Stream) lead(ctx context.Context) (local, error) {
 	s.mu.Lock()
 	s.leader, s.serves = nil, v
 	s.mu.Unlock()
-	l, err := sequencer.Start(ctx, sequencer.OfJetStream(s.log), s.n.leaderOptions(v))
+	l, err := sequencer.Start(ctx, leaderLog{sequencer.OfJetStream(s.log), s.n}, s.n.leaderOptions(v))
 	if err != nil {
 		v.close()
 		go v.leave(err)

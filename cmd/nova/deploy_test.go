@@ -6,8 +6,11 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
+	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/nats-io/nats-server/v2/conf"
 
@@ -33,9 +36,12 @@ func TestDeployments(t *testing.T) {
 		t.Run(s.File, func(t *testing.T) {
 			r := start(t, nil, nil, s.Local(t, cluster.URL(), files)...)
 			if !strings.Contains(s.File, "cluster") {
-				holds(t, r.printed(t, `durability: .*\n`)[0], "synced to the disk before each acknowledgement")
+				holds(t, r.printed(t, `durability.*\n`)[0], "synced to the disk before each acknowledgement")
 			}
-			at := map[string]string{"--listen": r.printed(t, `serves on https://(\S+)\n`)[1], "--metrics": r.printed(t, `metrics: https://(\S+)/metrics`)[1]}
+			at := map[string]string{
+				"--listen":  r.printed(t, `(?:serves on |"url":")https://([\d.:]+)`)[1],
+				"--metrics": r.printed(t, `https://([\d.:]+)/metrics`)[1],
+			}
 			for _, p := range s.Probes {
 				testkit.Eventually(t, "200 from "+p.Path, func() bool {
 					a, err := kubelet.Get(p.Scheme + "://" + at[p.Flag] + p.Path)
@@ -55,6 +61,26 @@ func TestDeployments(t *testing.T) {
 				t.Errorf("exit code %d: %s", code, &r.err)
 			}
 		})
+	}
+}
+
+func TestDeploymentsOnAClusterWaitForNATS(t *testing.T) {
+	find := func(file, pattern string) []string {
+		text := testkit.Value(os.ReadFile("../../deploy/" + file))
+		found := regexp.MustCompile(pattern).FindStringSubmatch(string(text))
+		if found == nil {
+			t.Fatalf("%s has no match for %s", file, pattern)
+		}
+		return found
+	}
+	find("systemd/nova-cluster.conf", `--nats-wait=`)
+	find("systemd/nova.service", `Type=exec`) // so the start timeout does not cover the wait
+	const manifest = "kubernetes/nova-cluster.yaml"
+	wait := testkit.Value(time.ParseDuration(find(manifest, `--nats-wait=(\w+)`)[1]))
+	probe := find(manifest, `(?s)startupProbe:.*?periodSeconds: (\d+).*?failureThreshold: (\d+)`)
+	seconds := testkit.Value(strconv.Atoi(probe[1])) * testkit.Value(strconv.Atoi(probe[2]))
+	if float64(seconds) <= wait.Seconds() {
+		t.Errorf("the startup probe allows %d s, want more than --nats-wait=%v", seconds, wait)
 	}
 }
 

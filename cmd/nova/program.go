@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"strconv"
 	"strings"
 	"time"
@@ -22,8 +23,9 @@ type program struct {
 	env           func(string) string
 	in            io.Reader
 	progressAfter time.Duration
-	terminal      bool // Stdout is a terminal
-	interactive   bool // in and Stderr are terminals
+	terminal      bool         // Stdout is a terminal
+	interactive   bool         // in and Stderr are terminals
+	errorLog      *slog.Logger // if set, it gets the error that ends the command
 }
 
 func (p *program) run(ctx context.Context, args []string) int {
@@ -40,7 +42,11 @@ func (p *program) run(ctx context.Context, args []string) int {
 		case errors.As(err, new(*partialError)) && f.Outcome == nova.NothingWritten && !strings.Contains(text, "nothing was "):
 			text += "\nnothing was appended"
 		}
-		p.PrintError(f, text, f.Hint)
+		if p.errorLog != nil {
+			p.errorLog.Error("nova: exiting", "err", text, "hint", f.Hint, "code", f.Code)
+		} else {
+			p.PrintError(f, text, f.Hint)
+		}
 		return f.Code
 	})
 }

@@ -34,7 +34,7 @@ type serveFlags struct {
 	natsCert, natsKey, nkey, inbox  string
 	logFormat, logLevel             string
 	hosts                           []string
-	drain                           time.Duration
+	drain, natsWait                 time.Duration
 	json                            bool
 	dataGiven, syncGiven, credGiven bool
 
@@ -54,6 +54,9 @@ func (p *program) serveVerb() *cobra.Command {
 		Args:  cli.Args(0, 0, "no argument"),
 		RunE: func(c *cobra.Command, _ []string) error {
 			p.JSON = f.json
+			if f.logFormat == "json" && !f.json {
+				p.errorLog = p.logger(f)
+			}
 			f.dataGiven, f.syncGiven, f.credGiven = c.Flags().Changed("data"), c.Flags().Changed("sync"), c.Flags().Changed("creds")
 			f.nats = cmp.Or(f.nats, p.env("NOVA_NATS"))
 			f.creds = cmp.Or(f.creds, p.env("NATS_CREDS"))
@@ -76,6 +79,7 @@ func (p *program) serveVerb() *cobra.Command {
 		"acknowledgement, or at an `interval` such as 2m, whose records a power cut can lose")
 	fl.StringVar(&f.natsListen, "nats-listen", "", "expose the embedded nats-server, without a password, on this loopback `address`")
 	fl.StringVar(&f.nats, "nats", "", "`URLs` of the NATS cluster that stores the streams (default $NOVA_NATS, or an embedded server)")
+	fl.DurationVar(&f.natsWait, "nats-wait", 0, "how long to wait at the start if --nats is down, such as 1h")
 	fl.StringVar(&f.creds, "creds", "", "path of a .creds `file` for --nats (default $NATS_CREDS)")
 	fl.StringVar(&f.natsCA, "nats-ca", "", "PEM `file` with the authorities of --nats (default the system's)")
 	fl.StringVar(&f.natsCert, "nats-cert", "", "PEM `file` of the client certificate for --nats")
@@ -105,6 +109,10 @@ func (f *serveFlags) validate() error {
 		return cli.Usage("", "--nats-cert and --nats-key must be given together")
 	case f.logFormat != "text" && f.logFormat != "json":
 		return cli.Usage("", "--log-format must be text or json, not %q", f.logFormat)
+	case f.natsWait < 0:
+		return cli.Usage("", "--nats-wait must not be negative, got %v", f.natsWait)
+	case f.natsWait > 0 && f.nats == "":
+		return cli.Usage("", "--nats-wait requires --nats")
 	case f.drain <= 0:
 		return cli.Usage("", "--drain must be positive, got %v", f.drain)
 	case f.level.UnmarshalText([]byte(f.logLevel)) != nil:
@@ -179,13 +187,13 @@ func (p *program) serve(ctx context.Context, f serveFlags) (err error) {
 	if o.Auth != nil {
 		defer followAuth(o.Auth, o.Logger)()
 	}
-	l, err := net.Listen("tcp", f.listen)
+	l, err := f.listener()
 	if err != nil {
-		return &cli.Error{Code: cli.ExitFailed, Err: err, Advice: "choose another address with --listen"}
+		return err
 	}
 	served := false
 	defer func() {
-		if !served {
+		if !served && l != nil {
 			err = errors.Join(err, l.Close())
 		}
 	}()
@@ -212,11 +220,14 @@ func (p *program) serve(ctx context.Context, f serveFlags) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, stop()) }()
-	opening, cancel := context.WithTimeout(ctx, startTimeout)
-	defer cancel()
-	s, err := server.Open(opening, c, o)
-	if err != nil {
-		return openError(err, f.nats != "")
+	var s *server.Server
+	if f.natsWait == 0 {
+		s, err = f.open(ctx, c, o)
+	} else {
+		s, l, err = f.openWhenUp(ctx, c, o, l)
+	}
+	if s == nil {
+		return err
 	}
 	ended := make(chan error, 1)
 	served = true // the server closes the listener
@@ -229,7 +240,7 @@ func (p *program) serve(ctx context.Context, f serveFlags) (err error) {
 	d := f.durability()
 	o.Logger.Info("nova: serving", "listen", l.Addr().String(), "tls", o.TLS != nil, "auth", o.Auth != nil,
 		"log", d.Log, "copies", d.Copies, "sync", d.Sync, "power_loss", d.PowerLoss)
-	err = p.printServing(urlOf(l, o.TLS != nil), natsAt, metricsAt, d)
+	err = p.printServing(f, urlOf(l, o.TLS != nil), natsAt, metricsAt)
 	if err == nil {
 		select {
 		case <-ctx.Done():
@@ -250,13 +261,6 @@ func (p *program) serve(ctx context.Context, f serveFlags) (err error) {
 		err = errors.Join(err, e)
 	}
 	return err
-}
-
-func openError(err error, cluster bool) error {
-	if !cluster {
-		return err
-	}
-	return &cli.Error{Code: cli.ExitUnreachable, Err: err, Advice: "check --nats and the credentials; the account needs JetStream"}
 }
 
 // secrets loads the bearer tokens and the TLS configuration.
@@ -332,9 +336,10 @@ func (p *program) logger(f serveFlags) *slog.Logger {
 }
 
 // printServing prints the server's URL unbuffered, because scripts wait for it.
-func (p *program) printServing(at, natsAt, metricsAt string, d durability) error {
+func (p *program) printServing(f serveFlags, at, natsAt, metricsAt string) error {
 	var err error
-	if p.JSON {
+	d := f.durability()
+	if f.json || f.logFormat == "json" { // a container's log includes the standard output
 		err = json.NewEncoder(p.Stdout).Encode(struct {
 			URL        string     `json:"url"`
 			NATS       string     `json:"nats,omitempty"`

@@ -42,6 +42,7 @@ spec:
             - --log-format=json
             - --drain=30s
             - --nats=nats://nats:4222
+            - --nats-wait=1h
             - --creds=/etc/nova/nats.creds
           ports:
             - {name: https, containerPort: 4225}
@@ -49,7 +50,7 @@ spec:
           startupProbe:
             httpGet: {path: /livez, port: https, scheme: HTTPS}
             periodSeconds: 2
-            failureThreshold: 150
+            failureThreshold: 1830 # longer than the wait for NATS, during which the port is closed
           livenessProbe:
             httpGet: {path: /livez, port: https, scheme: HTTPS}
             timeoutSeconds: 5

@@ -250,7 +250,10 @@ func (b *Bucket) batchRefused(ctx context.Context, s *batchWrite, err error) (bu
 	batch := s.batch
 	var refused *refusedBatch
 	if !errors.As(err, &refused) {
-		if errors.Is(err, errLeaderChanged) || (replyIsLost(err) && s.call.write.Window > 0) {
+		// A new leader or a broken connection cancels the attempt, and a read within it does not report that cause.
+		readWasCanceled := errors.Is(err, context.Canceled) && ctx.Err() == nil
+		interrupted := replyIsLost(err) || readWasCanceled
+		if errors.Is(err, errLeaderChanged) || (interrupted && s.call.write.Window > 0) {
 			return bucket.Passing, err
 		}
 		return bucket.Lasting, err

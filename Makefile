@@ -15,9 +15,9 @@ TAGS      := clients,clouds,monitoring,nginx,protoc
 VALIDATE  := runtime/foldvalidate/internal/validatetest
 IMAGE     := .tmp/validatetest.binpb
 
-# The small tunnel router is a buf workspace of its own, with a copy of the options, so that a user can copy it.
-TUNNEL     := examples/routes/tunnel
-TUNNEL_BUF := $(GO) -C $(TUNNEL) tool -modfile=../../../tools/go.mod buf
+# Each of these examples is a buf workspace of its own, with a copy of the options, so that a user can copy it.
+WORKSPACES := examples/flags examples/routes/tunnel
+BUF_IN_DIR := $(GO) -C $$dir tool -modfile='$(CURDIR)/tools/go.mod' buf
 OPTIONS    := fold/v1/options.proto
 
 # The second tier of tests is on in every target but those of the first tier.
@@ -61,8 +61,7 @@ check: checkgenerate vet lint ## Check generated code, formatting and proto styl
 .PHONY: generate
 generate: ## Generate code from the proto files, the plugin's golden outputs, and the generated parts of the docs
 	$(TOOL) buf generate
-	cp proto/$(OPTIONS) $(TUNNEL)/third_party/$(OPTIONS)
-	$(TUNNEL_BUF) generate
+	for dir in $(WORKSPACES); do cp proto/$(OPTIONS) $$dir/third_party/$(OPTIONS) && $(BUF_IN_DIR) generate || exit 1; done
 	$(TOOL) buf generate --template internal/row/wire/internal/wiretest/buf.gen.yaml
 	@mkdir -p .tmp
 	$(GO) run ./$(VALIDATE)/image $(IMAGE) $(VALIDATE)/proto validatetest/v1/validatetest.proto
@@ -93,9 +92,9 @@ help: ## Print the targets
 checkgenerate: ## Check that generated code is what the proto files give
 	@rm -rf $(SCRATCH) && mkdir -p $(SCRATCH)/want $(SCRATCH)/have
 	$(TOOL) buf generate --output $(SCRATCH)/want
-	@cmp proto/$(OPTIONS) $(TUNNEL)/third_party/$(OPTIONS) \
-		|| { echo "the copy of the options is old; run make generate" >&2; exit 1; }
-	$(TUNNEL_BUF) generate --output ../../../$(SCRATCH)/want/$(TUNNEL)
+	@for dir in $(WORKSPACES); do cmp proto/$(OPTIONS) $$dir/third_party/$(OPTIONS) \
+		|| { echo "the copy of the options is old; run make generate" >&2; exit 1; }; done
+	for dir in $(WORKSPACES); do $(BUF_IN_DIR) generate --output '$(CURDIR)'/$(SCRATCH)/want/$$dir || exit 1; done
 	$(TOOL) buf generate --template internal/row/wire/internal/wiretest/buf.gen.yaml --output $(SCRATCH)/want
 	$(GO) run ./$(VALIDATE)/image $(IMAGE) $(VALIDATE)/proto validatetest/v1/validatetest.proto
 	$(TOOL) buf generate --template $(VALIDATE)/buf.gen.yaml --path validatetest/v1/validatetest.proto --output $(SCRATCH)/want $(IMAGE)
@@ -114,7 +113,7 @@ lint: ## Check formatting, proto style, and run staticcheck
 	@unformatted=$$(git ls-files -z --cached --others --exclude-standard -- '*.go' | xargs -0 ls -d 2>/dev/null | xargs $$($(GO) env GOROOT)/bin/gofmt -l) \
 		&& if [ -n "$$unformatted" ]; then echo "not formatted by gofmt:" >&2; echo "$$unformatted" >&2; exit 1; fi
 	$(TOOL) buf lint
-	$(TUNNEL_BUF) lint
+	for dir in $(WORKSPACES); do $(BUF_IN_DIR) lint || exit 1; done
 	$(TOOL) staticcheck -tags $(TAGS) ./...
 
 .PHONY: api
@@ -220,8 +219,11 @@ life-mutants: ## Check that a life catches a planted fault for each guarantee; O
 	$(GO) run ./internal/proof/life/cmd/mutants -only '$(ONLY)' -jobs $(JOBS)
 
 .PHONY: layouts
-layouts: ## Run one scenario in each layout of servers, and check the manual's table and the costs; ONLY=mirror/put, FLAGS=-update
+layouts: ## Check the manual's table and the costs in each layout of servers, and writes during maintenance; ONLY=mirror/put, FLAGS=-update
 	$(GO) test -vet=off $(TESTFLAGS) -count 1 -run '^TestLayouts$$/$(ONLY)' ./internal/proof/layouts $(FLAGS)
+ifeq ($(filter-out maintenance,$(ONLY)),)
+	$(GO) test -vet=off $(TESTFLAGS) -count 1 -v -run '^TestMaintenance$$' ./internal/proof/layouts -all-events
+endif
 
 .PHONY: stream-chaos
 stream-chaos: ## Kill, stall and cut three nats-servers and three nova nodes under load, and judge the log; SEED=n, TIME=2m

@@ -197,19 +197,28 @@ func site(w *world) {
 func (w *world) hubAndLeaf(edits ...string) {
 	etc, listen := certificates(w.t), natstest.FreeAddr(w.t)
 	w.link = natstest.NewRelay(w.t, listen)
+	w.origin = natstest.NewProcess(w.t, w.version, w.deployed("hub.conf", etc, listen)).URL()
+	w.startLeaf(w.deployed("leaf.conf", etc, w.link.Addr(), edits...))
+}
+
+// deployed returns a file of deploy/nats after edits. The hub accepts leaf nodes at addr.
+func (w *world) deployed(file, etc, addr string, edits ...string) string {
 	local := strings.NewReplacer(
 		"listen: 0.0.0.0:4222", "", "store_dir: /var/lib/nats", "", "include users.conf", "", "/etc/nats", etc,
-		"listen: 0.0.0.0:7422", fmt.Sprintf("listen: %q, no_advertise: true", listen),
-		"$LEAF_PASSWORD", "secret", "$SITE", "eu", "$HUB_URL", strconv.Quote("tls://leaf:secret@"+w.link.Addr()))
-	run := func(file string, edits ...string) *natstest.Process {
-		text := strings.NewReplacer(edits...).Replace(string(testkit.Value(os.ReadFile(root + "/deploy/nats/" + file))))
-		if text = local.Replace(text); strings.Contains(text, "0.0.0.0") {
-			w.t.Fatalf("%s has an address that the test does not replace:\n%s", file, text)
-		}
-		return natstest.NewProcess(w.t, w.version, text)
+		"listen: 0.0.0.0:7422", fmt.Sprintf("listen: %q, no_advertise: true", addr),
+		"$LEAF_PASSWORD", "secret", "$SITE", "eu", "$HUB_URL", hubURL(addr))
+	text := strings.NewReplacer(edits...).Replace(string(testkit.Value(os.ReadFile(root + "/deploy/nats/" + file))))
+	if text = local.Replace(text); strings.Contains(text, "0.0.0.0") {
+		w.t.Fatalf("%s has an address that the test does not replace:\n%s", file, text)
 	}
-	w.origin = run("hub.conf").URL()
-	w.entry = run("leaf.conf", edits...)
+	return text
+}
+
+func hubURL(addr string) string { return strconv.Quote("tls://leaf:secret@" + addr) }
+
+// startLeaf runs a leaf node as the entry, and waits until it reaches the hub.
+func (w *world) startLeaf(config string) {
+	w.entry = natstest.NewProcess(w.t, w.version, config)
 	hub := testkit.Value(jetstream.NewWithDomain(w.jetStream(w.entry.URL()).Conn(), "hub"))
 	w.retry(func(ctx context.Context) error {
 		_, err := hub.AccountInfo(ctx)
@@ -242,13 +251,17 @@ const apiPrefix = "JS.data.API"
 
 // twoAccounts is a server whose account DATA exports its buckets to the account APP, as the manual shows.
 func twoAccounts(w *world) {
+	w.entry = natstest.NewProcess(w.t, w.version, accounts())
+	w.origin, w.login = strings.Replace(w.entry.URL(), "//", "//data:secret@", 1), "app:secret@"
+	w.access = func(c *fold.Config) { c.APIPrefix = apiPrefix }
+	w.commandFlags = []string{"--js-api-prefix", apiPrefix}
+}
+
+// accounts returns the manual's configuration of DATA and APP.
+func accounts() string {
 	page := string(testkit.Value(os.ReadFile(root + "/docs/reference/permissions.md")))
 	_, config, _ := strings.Cut(page, "## A bucket in another account\n")
 	_, config, _ = strings.Cut(config, "```text\n")
 	config, _, _ = strings.Cut(config, "```")
-	config = strings.NewReplacer("$DATA_PASSWORD", "secret", "$APP_PASSWORD", "secret").Replace(config)
-	w.entry = natstest.NewProcess(w.t, w.version, config)
-	w.origin, w.login = strings.Replace(w.entry.URL(), "//", "//data:secret@", 1), "app:secret@"
-	w.access = func(c *fold.Config) { c.APIPrefix = apiPrefix }
-	w.commandFlags = []string{"--js-api-prefix", apiPrefix}
+	return strings.NewReplacer("$DATA_PASSWORD", "secret", "$APP_PASSWORD", "secret").Replace(config)
 }

@@ -2,7 +2,11 @@
 
 package natstest
 
-import "syscall"
+import (
+	"fmt"
+	"syscall"
+	"time"
+)
 
 // Pause freezes a running server and waits until it is frozen. Its connections stay open and its port accepts new ones,
 // but nothing is answered.
@@ -25,4 +29,17 @@ func (p *Process) Pause() error {
 func (p *Process) Resume() error {
 	p.paused = false
 	return p.cmd.Process.Signal(syscall.SIGCONT)
+}
+
+// LameDuck puts a running server in lame duck mode, and waits until it has closed its clients and exited.
+func (p *Process) LameDuck() error {
+	if err := p.cmd.Process.Signal(syscall.SIGUSR2); err != nil {
+		return err
+	}
+	select {
+	case <-p.exited:
+		return nil
+	case <-time.After(processTimeout):
+		return fmt.Errorf("natstest: %s still runs after %v in lame duck mode", p.Name, processTimeout)
+	}
 }

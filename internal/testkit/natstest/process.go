@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -167,13 +168,19 @@ type Processes []*Process
 // config is added to each server's configuration file; it must allow clients without credentials.
 func NewProcesses(tb testing.TB, v Version, n int, config string) Processes {
 	tb.Helper()
-	c, err := startProcesses(tb, v, n, config)
+	return NewProcessesWith(tb, v, slices.Repeat([]string{config}, n))
+}
+
+// NewProcessesWith is NewProcesses with one server for each of configs.
+func NewProcessesWith(tb testing.TB, v Version, configs []string) Processes {
+	tb.Helper()
+	c, err := startProcesses(tb, v, configs)
 	for try := 1; err != nil && try < clusterTries; try++ {
 		tb.Logf("starting another cluster: %v", err)
 		for _, p := range c {
 			p.Kill()
 		}
-		c, err = startProcesses(tb, v, n, config)
+		c, err = startProcesses(tb, v, configs)
 	}
 	if err != nil {
 		tb.Fatal(err)
@@ -183,13 +190,13 @@ func NewProcesses(tb testing.TB, v Version, n int, config string) Processes {
 
 // startProcesses joins every server through the first, so that none dials a port that the cluster has not bound yet.
 // After a restart a server has routes to all. Two servers share one route, so they are either fully connected or not.
-func startProcesses(tb testing.TB, v Version, n int, config string) (Processes, error) {
+func startProcesses(tb testing.TB, v Version, configs []string) (Processes, error) {
 	var c Processes
 	var addrs []string
 	configOf := func(i int, routes []string) string {
-		return fmt.Sprintf("cluster { name: natstest, pool_size: -1, listen: %q, routes: [\"nats://%s\"] }\n%s", addrs[i], strings.Join(routes, `", "nats://`), config)
+		return fmt.Sprintf("cluster { name: natstest, pool_size: -1, listen: %q, routes: [\"nats://%s\"] }\n%s", addrs[i], strings.Join(routes, `", "nats://`), configs[i])
 	}
-	for i := range n {
+	for i := range configs {
 		addrs = append(addrs, fmt.Sprintf("127.0.0.1:%d", freePort(tb)))
 		c = append(c, newProcess(tb, fmt.Sprint("natstest-", i), configOf(i, addrs[:1])))
 		if err := c[i].Restart(v); err != nil {

@@ -251,7 +251,9 @@ func printSetup(w io.Writer, r *setup.Report, width int) {
 			fmt.Fprintf(w, "  hint: %s\n", f.Hint)
 		}
 	}
-	if checked && !r.Has(setup.Problem) && !r.Has(setup.Unchecked) {
+	isUnsafeVersion := func(f setup.Finding) bool { return f.Topic == "version" && f.Subject != "server" }
+	warned := r.Has(setup.Problem) || r.Has(setup.Unchecked) || slices.ContainsFunc(r.Findings, isUnsafeVersion)
+	if checked && !warned {
 		fmt.Fprintln(w, "No problems.")
 	}
 }

@@ -28,10 +28,14 @@ func (r Lost) applyTo(w *Write, _ time.Duration) {
 	w.unanswered = w.Guarded == 0
 }
 
+// RepeatWithin returns how long after its start the write may repeat a lost attempt. The other half of the time is for
+// that attempt's way to the leader.
+func (w *Write) RepeatWithin() time.Duration { return w.Guarded / 2 }
+
 // stepAfterLoss is Step for a write with a lost attempt, which is not known to be stored.
 func (w *Write) stepAfterLoss(now time.Duration) Action {
 	p := &w.proof
-	mayRepeat := now < w.Guarded/2 && !w.mayFollowItself // the other half is for its way to the leader
+	mayRepeat := now < w.RepeatWithin() && !w.mayFollowItself
 	switch {
 	case p.displaced && w.plan == planFail:
 		return Action{Verb: Done, Outcome: OutcomeAbsent}

@@ -128,7 +128,8 @@ func (r KeyRead) applyTo(w *Write, _ time.Duration) {
 	case w.plan != planRecheck:
 	case r.Holds:
 		w.plan, w.expect = planWait, r.Expect
-		w.mayFollowItself = w.mayFollowItself || r.Adopted > w.After
+		isOlder := r.Adopted <= w.After || r.Adopted == a.clearAt
+		w.mayFollowItself = w.mayFollowItself || !isOlder
 	default:
 		w.plan = planFail
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/typedfold/fold/runtime/kv"
@@ -45,7 +46,13 @@ type Written struct {
 type Turns struct {
 	mu     sync.Mutex
 	queues map[string]*queue
+
+	awaitsLost atomic.Bool
 }
+
+// AwaitLostReplies lets a holder keep its turn through an election, since the bucket repeats a write whose reply is
+// lost. If other callers changed the key meanwhile, that write's outcome would be unknown.
+func (t *Turns) AwaitLostReplies() { t.awaitsLost.Store(true) }
 
 // TurnsOwner is embedded by a bucket. It lets [TurnsOf] find its queues, without a method that users would see.
 type TurnsOwner struct{ queues Turns }
@@ -202,6 +209,9 @@ func (c *Caller) passOnIfSlow(patience time.Duration) {
 	holder := c.q.line[0]
 	if !holder.calling {
 		patience = requestPatience
+		if c.t.awaitsLost.Load() {
+			patience += ElectionWait
+		}
 	}
 	if time.Since(holder.since) >= patience {
 		c.q.remove(holder, nil)

@@ -115,3 +115,21 @@ func TestAFunctionMayWriteItsOwnRow(t *testing.T) {
 		}
 	})
 }
+
+func TestAHolderKeepsItsTurnWhileItSettlesALostReply(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var turns Turns
+		turns.AwaitLostReplies()
+		if _, _, err := turns.Join("k").Take(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		election, cancel := context.WithCancel(t.Context())
+		time.AfterFunc(ElectionWait, cancel)
+		if _, _, err := turns.Join("k").Take(election); err == nil {
+			t.Error("the next caller got the turn during the election, want it to wait")
+		}
+		if _, _, err := turns.Join("k").Take(t.Context()); err != nil {
+			t.Errorf("got %v after the election, want the turn", err)
+		}
+	})
+}

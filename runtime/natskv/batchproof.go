@@ -55,6 +55,9 @@ func (o *batchAttempt) lookUp(ctx context.Context, lost error) (last uint64, _ e
 			return 0, lost
 		}
 	}
+	if o.b.api.reach.isReplicated() { // replicas store a whole batch or none of it
+		return 0, lost
+	}
 	if msg, err := o.lastOfKey(ctx, 0); err == nil && o.owns(msg, 0) && overwritten < msg.Seq {
 		return 0, outcomeUnknown(o.ops, fmt.Errorf("%w: the first operation is stored, and the last was not found", bucket.ErrPartOfBatch))
 	}

@@ -64,7 +64,7 @@ func (b *Bucket) publishBatch(ctx, lookup context.Context, s *batchWrite) (last 
 	}
 	ctx, stop := b.api.whileConnected(ctx)
 	defer stop()
-	ctx, stop = b.whileLeading(ctx, s.call.write.Guarded > 0)
+	ctx, stop = b.whileLeading(ctx, s.call.repeatsUntil())
 	defer stop()
 	subjects := []string{o.inbox + "*"}
 	for _, m := range o.msgs {
@@ -87,7 +87,7 @@ func (b *Bucket) publishBatch(ctx, lookup context.Context, s *batchWrite) (last 
 		return 0, err
 	}
 	ctx, err = b.renewFenceRead(ctx) // an abandoned batch would count toward the server's limit for ten seconds
-	if err := cmp.Or(err, b.checkInTime(ctx)); err != nil {
+	if err := cmp.Or(err, b.checkInTime(ctx), s.call.checkRepeat()); err != nil {
 		return 0, fmt.Errorf("nothing stored: %w", err)
 	}
 	last, err = o.commit(ctx)

@@ -51,7 +51,7 @@ func (l bulkLog) Pipeline(ctx context.Context, ops []kv.BatchOp) ([]bulk.Answer,
 	}
 	ctx, stop := b.api.whileConnected(ctx)
 	defer stop()
-	ctx, stop = b.whileLeading(ctx, false)
+	ctx, stop = b.whileLeading(ctx, time.Time{})
 	defer stop()
 	ctx, stop = natsperm.Watch(ctx, b.api.nc, append(subjects, p.inbox+"*")...)
 	defer stop()
@@ -119,6 +119,9 @@ func (l bulkLog) admit(ctx context.Context, ops []kv.BatchOp) (*Bucket, error) {
 		if err = ops[i].ValidateKey(); err == nil {
 			err = b.checkWrite(ctx, ops[i].Key, ops[i].Put)
 		}
+	}
+	if err == nil {
+		err = b.awaitLeader(ctx)
 	}
 	return b, err
 }

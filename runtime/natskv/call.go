@@ -82,6 +82,7 @@ func (c *call) guard(b *Bucket, ops ...kv.BatchOp) {
 	if c.write.Window == 0 || b.api.heartbeats {
 		return
 	}
+	b.mutators.AwaitLostReplies()
 	s := b.settings.Load()
 	c.created, c.write.After = s.Created, b.api.reach.stored.Load()
 	if c.write.Begins != 0 {
@@ -98,6 +99,22 @@ func (c *call) guard(b *Bucket, ops ...kv.BatchOp) {
 	}
 }
 
+// repeatsUntil returns the last time at which the call may repeat a lost attempt. c is nil for a message without one.
+func (c *call) repeatsUntil() time.Time {
+	if c == nil {
+		return time.Time{}
+	}
+	return c.began.Add(c.write.RepeatWithin())
+}
+
+// checkRepeat returns an error if a repeated attempt has had to wait for too long. c may be nil.
+func (c *call) checkRepeat() error {
+	if c != nil && c.lost != nil && time.Now().After(c.repeatsUntil()) {
+		return errors.New("it is too late to repeat the write")
+	}
+	return nil
+}
+
 // prepareRepeat waits until an attempt may follow a lost one, and returns the context for that attempt.
 func (c *call) prepareRepeat(ctx context.Context, b *Bucket) (context.Context, error) {
 	if err := backoff.Sleep(ctx, backoff.Shorten(backoff.Double(writeWaitFirst, c.sent, resendEvery))); err != nil {
@@ -107,7 +124,9 @@ func (c *call) prepareRepeat(ctx context.Context, b *Bucket) (context.Context, e
 	if err := b.askLeader(ctx, time.Now()); err != nil {
 		return ctx, err
 	}
-	if s := b.settings.Load(); !s.Created.Equal(c.created) || !serverDeduplicates(&s.Config) {
+	s := b.settings.Load()
+	isSameLog := s.Created.Equal(c.created) && s.State.LastSeq >= c.write.After
+	if !isSameLog || !serverDeduplicates(&s.Config) {
 		return ctx, errLeaderChanged
 	}
 	return b.renewFenceRead(ctx)
@@ -173,7 +192,7 @@ func (b *Bucket) complete(ctx context.Context, c *call, w attempter, next bucket
 			result, c.unchecked = b.cancel(checks, c, markers, next.WithID)
 			markers++
 		default:
-			return c.outcome(next)
+			return c.outcome(ctx, next)
 		}
 		next = c.step(result)
 	}
@@ -295,12 +314,14 @@ func (b *Bucket) cancel(ctx context.Context, c *call, earlier int, withID bool) 
 }
 
 // outcome returns the result of a write that is done.
-func (c *call) outcome(done bucket.Action) (kv.Version, error) {
+func (c *call) outcome(ctx context.Context, done bucket.Action) (kv.Version, error) {
 	switch {
 	case done.Outcome == bucket.OutcomeStored:
 		return kv.Revision(done.Revision + c.rest), nil
 	case done.Outcome == bucket.OutcomeAbsent, errors.Is(c.failure, kv.ErrOutcomeUnknown):
 		return kv.Version{}, c.failure
+	case c.lost != nil && ctx.Err() != nil:
+		return kv.Version{}, fmt.Errorf("%w: %w", c.lost, ctx.Err())
 	case c.lost != nil:
 		return kv.Version{}, c.lost
 	}

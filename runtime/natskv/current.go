@@ -74,6 +74,10 @@ func (b *Bucket) ConfirmEntry(ctx context.Context, key string, read kv.Entry, du
 	origin, err := b.writeTarget(ctx)
 	now := keyRead{key: key, msg: storedMsg{Seq: read.Version.Seq()}, during: during}
 	isMirror := err == nil && origin.settings.Load().Config.Mirror != nil
+	// The origin's next heartbeat is up to a second away. Only an absent row, or this client's own write, is worth that.
+	if isMirror && (now.msg.Seq == 0 || read.IsTombstone() || origin.lacksOwnWrite(ctx)) {
+		err = origin.awaitOrigin(ctx, during.Began)
+	}
 	if err == nil && (origin != b || isMirror) {
 		now, err = origin.readKey(ctx, key)
 	}
@@ -281,7 +285,7 @@ func (b *Bucket) mark(ctx context.Context, attempt int, further nats.Header) (pu
 	_, h := deleteHeader(false)
 	maps.Copy(h, further)
 	key := kv.CheckKey(int(b.checks.Add(1) % protocol.FenceKeys))
-	ack, err := b.publish(ctx, "confirm leader", b.message(key, nil, h), false, b.api.exchange)
+	ack, err := b.publish(ctx, "confirm leader", b.message(key, nil, h), nil, b.api.exchange)
 	b.noteMarkerRefused(err)
 	return ack, err
 }

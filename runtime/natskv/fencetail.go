@@ -64,7 +64,7 @@ type place struct {
 // publishUnder is publish for a message that checks the record at revision fence by itself, unless fence is 0.
 func (b *Bucket) publishUnder(ctx context.Context, c *call, msg *nats.Msg, fence uint64) (uint64, error) {
 	if fence == 0 || fence == noRecord || b.settings.Load().Config.Replicas > 1 {
-		ack, err := b.publish(ctx, c.op, msg, c.write.Guarded > 0, b.api.exchange)
+		ack, err := b.publish(ctx, c.op, msg, c, b.api.exchange)
 		return ack.Seq, err
 	}
 	return b.publishIn(ctx, c.op, msg, &place{fence: fence})
@@ -82,7 +82,7 @@ func (b *Bucket) publishAtTail(ctx context.Context, op string, msg *nats.Msg, fe
 }
 
 func (b *Bucket) publishIn(ctx context.Context, op string, msg *nats.Msg, p *place) (uint64, error) {
-	ack, err := b.publish(ctx, op, msg, false, func(ctx context.Context, msg *nats.Msg) (*nats.Msg, error) {
+	ack, err := b.publish(ctx, op, msg, nil, func(ctx context.Context, msg *nats.Msg) (*nats.Msg, error) {
 		return b.api.exchangeWith(ctx, msg, func(ctx context.Context, msg *nats.Msg) (*nats.Msg, error) {
 			return b.requestInOrder(ctx, msg, p)
 		})

@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -126,23 +127,36 @@ func (b *Bucket) askLeader(ctx context.Context, since time.Time) error {
 	return nil
 }
 
+// awaitLeader waits while the bucket is known to have no leader. Behind a leaf node or an import, no server reports
+// that nobody has got a message, so its outcome would be unknown.
+func (b *Bucket) awaitLeader(ctx context.Context) error {
+	since := b.api.reach.leaderless.Load()
+	if since == nil || b.api.heartbeats || b.api.isUrgent(ctx) {
+		return nil
+	}
+	if err := b.askLeader(ctx, *since); err != nil && ctx.Err() != nil {
+		return bucket.NotWritten(fmt.Errorf("%w: %w", errNoLeader, err))
+	}
+	return nil // after any other error, the attempt itself finds out what is wrong
+}
+
 // whileLeading returns a context that also ends, with errLeaderChanged, when an answer is overdue and the stream has a
 // new leader. The answer of a leader that hung or was cut off would never come.
 //
-// If the caller repeats its write, giving up costs little. The context then ends sooner, and also with errNoReply.
-func (b *Bucket) whileLeading(ctx context.Context, repeats bool) (_ context.Context, stop func()) {
+// While the caller can repeat its write, the context ends sooner, and also with errNoReply.
+func (b *Bucket) whileLeading(ctx context.Context, repeatsUntil time.Time) (_ context.Context, stop func()) {
 	if b.unreplicated() {
 		return ctx, func() {}
 	}
 	reach, sent := b.api.reach, time.Now()
-	before, acks, patience := cmp.Or(reach.lastInfo(), b.settings.Load().StreamInfo), reach.acks.Load(), resendEvery
+	before, acked, patience := cmp.Or(reach.lastInfo(), b.settings.Load().StreamInfo), reach.acked.Load(), resendEvery
 	if reach.isReplicated() && !b.api.heartbeats {
 		patience = reach.replyPatience()
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	overdue := time.AfterFunc(patience, func() {
 		since := sent.Add(patience / 2)
-		if reach.acks.Load() == acks && !b.settings.Load().read.After(since) {
+		if reach.acked.Load() == acked && !b.settings.Load().read.After(since) {
 			reach.noteLeaderless()
 		}
 		for changed := false; ctx.Err() == nil; {
@@ -150,6 +164,7 @@ func (b *Bucket) whileLeading(ctx context.Context, repeats bool) (_ context.Cont
 			since = time.Now()
 			leader := leaderOf(b.settings.Load().StreamInfo)
 			changed = changed || (err == nil && leader != "" && leader != leaderOf(before))
+			repeats := since.Add(patience).Before(repeatsUntil)
 			switch waited := since.Sub(sent); {
 			case b.unreplicated():
 				return

@@ -86,14 +86,20 @@ func TestAWriteIsNotRepeatedAfterALostReply(t *testing.T) {
 		}
 		wantOneAttempt(t, s, new(bucket.FencedWriter).Write(ctx, s.writer, write))
 	})
-	inSplit(t, "to a re-created bucket", bothFollow, "", func(t *testing.T, s *split) {
-		other := editedInfo(t, s.rig, func(i *jetstream.StreamInfo) {
-			i.Created, i.Config.Replicas, i.Cluster = i.Created.Add(time.Second), 3, nil
+	for name, edit := range map[string]func(*jetstream.StreamInfo){
+		"to a re-created bucket": func(i *jetstream.StreamInfo) { i.Created = i.Created.Add(time.Second) },
+		"to a rewound bucket":    func(i *jetstream.StreamInfo) { i.State.LastSeq = 0 },
+	} {
+		inSplit(t, name, bothFollow, "", func(t *testing.T, s *split) {
+			other := editedInfo(t, s.rig, func(i *jetstream.StreamInfo) {
+				i.Config.Replicas, i.Cluster = 3, nil
+				edit(i)
+			})
+			s.proxy.then(append(slices.Repeat([]answer{other}, 20), lostWrite)...)
+			_, err := s.createK(t)
+			wantOneAttempt(t, s, err)
 		})
-		s.proxy.then(append(slices.Repeat([]answer{other}, 20), lostWrite)...)
-		_, err := s.createK(t)
-		wantOneAttempt(t, s, err)
-	})
+	}
 	inSplit(t, "after a delete that may have followed it", bothFollow, "", func(t *testing.T, s *split) {
 		s.proxy.then(answer{subject: "$KV.b.k", after: func() {
 			testkit.Value(s.bucket.Delete(testkit.Context(t), "k", kv.DeleteOptions{}))

@@ -99,6 +99,16 @@ func (b *Bucket) awaitOrigin(ctx context.Context, since time.Time) error {
 	}
 }
 
+// lacksOwnWrite reports whether a mirror may not have copied the last write that was sent through it.
+func (b *Bucket) lacksOwnWrite(ctx context.Context) bool {
+	written := b.api.reach.acked.Load()
+	if b.settings.Load().State.LastSeq >= written {
+		return false
+	}
+	info, err := b.readSettings(ctx)
+	return err != nil || info.State.LastSeq < written
+}
+
 // hasCaughtUp reports whether a mirror, as it was at one time, had heard since another that it lacks nothing.
 func hasCaughtUp(m *jetstream.StreamSourceInfo, at, since time.Time) bool {
 	return m != nil && m.Active >= 0 && m.Lag == 0 && !at.Add(-m.Active).Before(since)

@@ -64,6 +64,11 @@ func TestAMirrorStandsInForAnOriginWhoseAPIIsNotExported(t *testing.T) {
 		})
 		_, err = site.FenceRecord(ctx)
 		wantErr(t, err, kv.ErrKeyNotFound)
+		want := r.put(t, "new", "1")
+		e, err := site.ConfirmEntry(ctx, "new", kv.Entry{}, bucket.Since(time.Now()))
+		if err != nil || e.Version.Seq() != want {
+			t.Errorf("a row that seemed absent was confirmed at revision %v (%v), want %d", e.Version, err, want)
+		}
 		// The clock is virtual, so a read that waits for the origin's next heartbeat always misses this deadline.
 		for range 3 {
 			e, err := bucket.CurrentEntry(testkit.Within(t, 50*time.Millisecond), site, "k")

@@ -34,8 +34,8 @@ const readOverdue = 900 * time.Millisecond
 type remoteReads struct {
 	// overdue has the latest unanswered requests, by a hash of their key.
 	overdue [64]atomic.Pointer[overdueRead]
-	// surprised is set once such a request has turned out to be for a large message.
-	surprised atomic.Bool
+	// surprises counts those that have turned out to be for a large message.
+	surprises atomic.Int32
 	// noDirect is set once a direct get has failed. The server logs each one that it denies.
 	noDirect atomic.Bool
 }
@@ -107,26 +107,35 @@ func (b *Bucket) readRemote(ctx context.Context, req msgGetRequest, info *jetstr
 		defer time.AfterFunc(readOverdue, func() { slot.Store(&overdueRead{req, leader}) }).Stop()
 		return b.api.messageOnce(ctx, b.stream, req)
 	})
-	if lost := slot.Load(); err == nil && lost != nil && lost.req == req {
-		if !b.isSmall(msg.size()) {
-			bucket.LargeKeysOf(b).Add(strings.TrimPrefix(msg.Subject, b.prefix))
-			b.remote.surprised.Store(true)
-		}
-		slot.CompareAndSwap(lost, nil)
+	lost := slot.Load()
+	wasOverdue := err == nil && lost != nil && lost.req == req && slot.CompareAndSwap(lost, nil)
+	if wasOverdue && !b.isSmall(msg.size()) {
+		keys, _ := b.sharedLargeKeys()
+		keys.Add(strings.TrimPrefix(msg.Subject, b.prefix))
+		b.remote.surprises.Add(1)
 	}
 	return msg, err
+}
+
+// sharedLargeKeys returns the set of a watch on the same connection, which its node stores, or else the bucket's own.
+func (b *Bucket) sharedLargeKeys() (_ *bucket.LargeKeys, watched bool) {
+	if keys, ok := natsperm.Local(b.api.nc).Load(watchedKeys(b.prefix)); ok {
+		return keys.(*bucket.LargeKeys), true
+	}
+	return bucket.LargeKeysOf(b), false
 }
 
 // mayBeLarge reports whether there is a reason to expect a large reply to req.
 func (b *Bucket) mayBeLarge(ctx context.Context, req msgGetRequest, info *jetstream.StreamInfo) bool {
 	key := strings.TrimPrefix(req.LastFor, b.prefix) // "" for a read by revision
-	seen, watched := natsperm.Local(b.api.nc).Load(watchedKeys(b.prefix))
-	if bucket.LargeKeysOf(b).MayHave(key) || (watched && seen.(*bucket.LargeKeys).MayHave(key)) {
+	shared, watched := b.sharedLargeKeys()
+	if bucket.LargeKeysOf(b).MayHave(key) || shared.MayHave(key) {
 		return true
 	}
 	// These clients would otherwise close the link in each run, or for each large row.
 	isCommand := bucket.IsShortLived(ctx) && !b.isSmall(info.State.Bytes)
-	expectsMore := b.remote.surprised.Load() && !watched
+	surprises := b.remote.surprises.Load()
+	expectsMore := surprises > 1 || (surprises == 1 && !watched) // a watch may have lost one race
 	return (isCommand || expectsMore) && !b.isSmallAtAReplica(ctx, req, info)
 }
 

@@ -187,8 +187,8 @@ type reach struct {
 
 	imports imports
 
-	// stored is the highest revision that is known to be stored, and acks counts the acknowledged writes.
-	stored, acks atomic.Uint64
+	// stored is the highest revision that is known to be stored, and acked that of the latest acknowledgement.
+	stored, acked atomic.Uint64
 	// leaderless is when the bucket last seemed to have no leader. It is nil once one has answered.
 	leaderless atomic.Pointer[time.Time]
 
@@ -226,7 +226,7 @@ func (r *reach) noteStored(revision uint64) {
 
 func (r *reach) noteAck(revision uint64) {
 	r.noteStored(revision)
-	r.acks.Add(1)
+	r.acked.Store(revision)
 	r.leaderless.Store(nil)
 }
 

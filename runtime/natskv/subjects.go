@@ -55,7 +55,7 @@ func (b *Bucket) originOf(m *jetstream.StreamSource) (_ *Bucket, err error) {
 		}
 	}
 	origin := bucketOf(js, m.Name, cfg)
-	origin.depth = b.depth + 1
+	origin.depth, origin.mutators = b.depth+1, b.mutators
 	return origin, nil
 }
 

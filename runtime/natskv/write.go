@@ -273,9 +273,9 @@ type pubAck struct {
 	Duplicate bool `json:"duplicate"`
 }
 
-// publish sends the message once, through exchange, and reads the acknowledgement. repeats is as for whileLeading.
+// publish sends the message once, through exchange, and reads the acknowledgement. c may be nil.
 func (b *Bucket) publish(
-	ctx context.Context, op string, msg *nats.Msg, repeats bool, exchange natsperm.Requester,
+	ctx context.Context, op string, msg *nats.Msg, c *call, exchange natsperm.Requester,
 ) (pubAck, error) {
 	key, value, h := msg.Subject[len(b.putPrefix):], msg.Data, msg.Header
 	if err := b.awaitSendable(ctx); err != nil {
@@ -284,7 +284,10 @@ func (b *Bucket) publish(
 	if err := b.checkInTime(ctx); err != nil && !kv.Reserved(key) { // a marker may follow a fence
 		return pubAck{}, err
 	}
-	ctx, stop := b.whileLeading(ctx, repeats)
+	if err := c.checkRepeat(); err != nil {
+		return pubAck{}, err
+	}
+	ctx, stop := b.whileLeading(ctx, c.repeatsUntil())
 	defer stop()
 	reply, err := exchange(ctx, msg)
 	if err != nil {
@@ -315,14 +318,9 @@ func (b *Bucket) publish(
 
 // awaitSendable returns nil once a message would be sent at once. While the client reconnects it would keep the message,
 // and send it even after the caller has given up. The outcome of every write in an outage would then be unknown.
-//
-// The same goes for an election. Behind a leaf node or an import, no server reports that nobody has got the message.
 func (b *Bucket) awaitSendable(ctx context.Context) error {
-	if since := b.api.reach.leaderless.Load(); since != nil && !b.api.heartbeats && !b.api.isUrgent(ctx) {
-		// After any other error, the attempt itself finds out what is wrong.
-		if err := b.askLeader(ctx, *since); err != nil && ctx.Err() != nil {
-			return bucket.NotWritten(fmt.Errorf("%w: %w", errNoLeader, err))
-		}
+	if err := b.awaitLeader(ctx); err != nil {
+		return err
 	}
 	for !b.api.isUrgent(ctx) && b.api.nc.IsReconnecting() { // an urgent message can take a second connection
 		if err := b.connected(ctx); err != nil && ctx.Err() != nil {

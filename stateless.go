@@ -13,8 +13,9 @@ import (
 // InMemory keeps the store in memory. The node touches no file, and loads the whole bucket at each start. The directory
 // that is given to Open is ignored, and may be "".
 //
-// The journal is limited to 1 MiB, unless [Journal] is given. If the bucket is re-created or restored, the node follows
-// the new one as soon as that has a row. There is no socket, so give the fold command the URL of [Node.Handler].
+// The journal is limited to 1 MiB, unless [Journal] is given. If the bucket is re-created or restored, the node keeps
+// its rows until the bucket has a row of the node's tables and scope that neither expires nor belongs to a session. It
+// then follows that bucket. There is no socket, so give the fold command the URL of [Node.Handler].
 //
 // Open refuses it together with [Overlap], [Artifacts] or another source of artifacts.
 func InMemory() Option { return func(c *Config) { c.Store.InMemory = true } }
@@ -23,11 +24,13 @@ func InMemory() Option { return func(c *Config) { c.Store.InMemory = true } }
 // not answered after 3 s, or when the deadline of ctx passes, Open returns with empty tables, and /readyz passes. The
 // node loads the bucket once NATS is back. Until then, Status.EmptySince is set and the alert FoldImpaired fires.
 //
+// Open keeps waiting while rows arrive. If NATS goes away meanwhile, it returns with those that have arrived.
+//
 // Only reads see the empty tables, and a part of the rows once the load has begun. Render, Reconcile and elections wait
 // for its end, Export fails, and a wait for the fleet counts the node as behind.
 //
-// Open still fails if NATS refuses the login or lacks the bucket. It refuses the option together with
-// [StrictReadiness].
+// Open still fails if NATS refuses the login or lacks the bucket, or if the account has no JetStream or no consumer
+// left. It refuses the option together with [StrictReadiness].
 func AllowEmptyStart() Option { return func(c *Config) { c.emptyStart = true } }
 
 // The defaults of a node in memory. Its store has the rows already, so a larger cache would only repeat them.

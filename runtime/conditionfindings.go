@@ -42,8 +42,12 @@ func findUnusable(s *inspection) {
 
 func findEmpty(s *inspection) {
 	if !s.EmptySince.IsZero() {
+		lacks := "its rows"
+		if s.Applied > 0 {
+			lacks = "some of its rows"
+		}
 		s.add(cmp.Or(s.Hint, "the node loads the bucket once it reaches NATS"),
-			"the node started while NATS was down, and has been without its rows for %v",
+			"the node started while NATS was down, and has been without %s for %v", lacks,
 			s.now.Sub(s.EmptySince).Round(time.Second)).Since = s.EmptySince
 	}
 }

@@ -62,6 +62,10 @@ func (f *Fold) Unconfirmed(ctx context.Context) iter.Seq2[string, error] {
 
 // describeTransient lets the follower go on in a new log by itself, if every table has an owner or drops the rows that age out.
 func (f *Fold) describeTransient(cfg *follower.Config, createBucket func(context.Context) error) {
+	if len(f.sink.tables) > 0 {
+		cfg.InTable = func(key string) bool { return f.sink.table(key) != nil }
+		cfg.Accepts = f.sink.acceptsPut
+	}
 	owned := f.ownedTables()
 	cfg.Tables.NamesSession = func(u *kv.Update) bool { return owners.IsSession(ownerOf(owned, u)) }
 	var prefixes []string
@@ -76,6 +80,16 @@ func (f *Fold) describeTransient(cfg *follower.Config, createBucket func(context
 	}
 	cfg.Owned = cfg.Tables.NamesSession
 	cfg.CreateBucket = createBucket
+}
+
+// acceptsPut reports whether a table accepts a put.
+func (k *tableSink) acceptsPut(u *kv.Update) bool {
+	t := k.table(u.Key)
+	if t == nil {
+		return false
+	}
+	_, rejection := t.parse(u, t.newKey())
+	return rejection == nil
 }
 
 // lasting reports whether the table's rows stay although nobody writes them again.

@@ -111,7 +111,7 @@ groups:
         annotations:
           summary: Fold {{ $labels.fold }} has stopped, on {{ $value }} of its nodes
           nodes: &nodes '{{ range $i, $n := printf "count by (instance) (fold:problem{problem=%q, namespace=%q, job=%q, bucket=%q, fold=%q})" $labels.problem $labels.namespace $labels.job $labels.bucket $labels.fold | query | sortByLabel "instance" }}{{ if lt $i 5 }}{{ if $i }} {{ end }}{{ $n.Labels.instance }}{{ end }}{{ end }}'
-          description: It serves stale reads. fold status shows the error and a hint.
+          description: It serves stale reads. If the bucket was re-created, its rows may be the last copy, which a node in memory loses at a restart. fold status shows the error and a hint.
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldstopped
 
       - alert: FoldHookStuck

@@ -17,7 +17,7 @@ tests:
             exp_annotations:
               summary: Fold edge has stopped, on 1 of its nodes
               nodes: a
-              description: It serves stale reads. fold status shows the error and a hint.
+              description: It serves stale reads. If the bucket was re-created, its rows may be the last copy, which a node in memory loses at a restart. fold status shows the error and a hint.
               runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldstopped
 
   - interval: 15s

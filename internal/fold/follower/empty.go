@@ -3,6 +3,7 @@ package follower
 import (
 	"context"
 	"errors"
+	"strings"
 	"time"
 
 	"github.com/typedfold/fold/internal/fold/badrow"
@@ -16,6 +17,9 @@ import (
 
 // probeEvery is the pause between the requests with which a first load without a watch looks for its server.
 const probeEvery = 250 * time.Millisecond
+
+// backlogPatience is how long the backlog that an opening watch has asked for may hold up the server's replies.
+const backlogPatience = 30 * time.Second
 
 // LoadOrStartEmpty is like WaitHydrated, but sets Status.EmptySince and returns nil if the server has not answered for
 // start.OutageLimit, or has not when the deadline of ctx passes. It fails if the server refuses the node.
@@ -38,12 +42,38 @@ func (f *Follower) LoadOrStartEmpty(ctx context.Context) error {
 		return cause
 	case outage == nil || errors.Is(ctx.Err(), context.Canceled):
 		return err
+	case isAccountFault(outage):
+		return outage
 	}
 	f.published.mu.Lock()
 	f.published.emptySince = time.Now()
 	f.published.mu.Unlock()
-	f.cfg.Logger.Warn("fold: starting with empty tables, which are loaded once NATS is back", "why", outage)
+	what := "empty tables, which are loaded"
+	if !f.Status().Cursor.IsNone() {
+		what = "only a part of the rows; the others are loaded"
+	}
+	f.cfg.Logger.Warn("fold: starting with "+what+" once NATS is back", "why", outage)
 	return nil
+}
+
+// isAccountFault reports whether NATS has answered that the account has no JetStream, or may have no more consumers.
+// Unlike a refusal, that counts only at the end of the wait, since a server that shuts down briefly gives the first
+// answer too. It compares texts because the runtime does not import the adapter.
+func isAccountFault(err error) bool {
+	text := err.Error()
+	return strings.Contains(text, "JetStream not enabled for account") ||
+		strings.Contains(text, "maximum consumers limit reached")
+}
+
+// expectBacklog notes that rows are on their way, although no watch is open yet.
+func (f *Follower) expectBacklog() { f.backlogDue.Store(new(time.Now().Add(backlogPatience))) }
+
+// receiving reports whether the server is sending the rows. On a slow link, a probe would time out behind them.
+func (f *Follower) receiving() bool {
+	if due := f.backlogDue.Load(); due != nil && time.Now().Before(*due) {
+		return true
+	}
+	return f.Status().watch != nil
 }
 
 // awaitOutage returns once the server has not answered for start.OutageLimit, or refuses the node, or ctx ends. outage
@@ -65,7 +95,7 @@ func (f *Follower) awaitOutage(ctx context.Context) (outage, refusal error) {
 			outage = err
 		}
 	}
-	if f.Status().watch != nil {
+	if f.receiving() {
 		return nil, nil
 	}
 	return outage, nil
@@ -73,14 +103,14 @@ func (f *Follower) awaitOutage(ctx context.Context) (outage, refusal error) {
 
 // probe returns why the first load can't go on, or nil.
 func (f *Follower) probe(ctx context.Context) error {
-	if f.Status().watch != nil {
+	if f.receiving() {
 		return nil
 	}
 	err := badrow.AnswersWithin(ctx, f.cfg.Watcher, start.OutageLimit)
-	switch s := f.Status(); {
-	case s.watch != nil:
+	switch {
+	case f.receiving():
 		return nil
-	case err == nil && s.Failures == 0:
+	case err == nil && f.Status().Failures == 0:
 		// A cluster without a quorum still describes a bucket that has one replica, but creates no consumer.
 		return f.trouble()
 	}

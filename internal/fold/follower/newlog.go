@@ -20,9 +20,6 @@ import (
 
 // A fold whose rows are all owned or expiring is not the only copy of anything. It adopts a changed log without a permit, and
 // creates a bucket that is gone.
-//
-// A fold in memory needs no permit either, since a restart would load the new log too. But it keeps its rows for as
-// long as that log is empty, so that a lost bucket can be created and filled again without an outage.
 
 // metaAging holds the creation time of the store's log, in decimal, if that has a maximum age and Config.Owned is set.
 const metaAging = "aging"
@@ -117,17 +114,6 @@ func isLogChange(c protocol.Cause) bool {
 }
 
 func (f *Follower) inMemory() bool { return capability.Of(f.cfg.Store).InMemory }
-
-// adoptsInMemory reports whether the store is in memory, and the log has a message to replace its rows with.
-func (f *Follower) adoptsInMemory() bool {
-	if !f.inMemory() || f.cfg.Repair.Mode == repair.Off {
-		return false
-	}
-	ctx, cancel := context.WithTimeout(f.ctx, closeTimeout)
-	defer cancel()
-	info, err := f.cfg.Watcher.Info(ctx)
-	return err == nil && info.Messages > info.Reserved
-}
 
 // lostBucketError is the error of a fold whose bucket is missing, although it has followed that.
 type lostBucketError struct {

@@ -7,6 +7,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
@@ -43,8 +44,7 @@ func (f *Follower) awaitRemedy(err error, report *repair.Report, tried repair.Pe
 	f.post(repairRefused{err: err, report: report, permit: tried})
 	var again, lookForBucket <-chan time.Time
 	bucketPause := func() <-chan time.Time {
-		consumers := f.log.latest.Load().info.Consumers
-		return time.After(pace.Jitter(pace.Interval(leastBucketPause, pace.Guard, consumers)))
+		return time.After(pace.Jitter(pace.Interval(leastBucketPause, pace.Guard, f.waitingNodes())))
 	}
 	switch e, ok := errors.AsType[*repair.RefusedError](err); {
 	case ok && e.Plan == protocol.PlanRestore:
@@ -63,12 +63,13 @@ func (f *Follower) awaitRemedy(err error, report *repair.Report, tried repair.Pe
 			f.post(remedyFound{errRestoreAgain})
 			return
 		case <-lookForBucket:
-			if f.adoptsInMemory() {
-				f.post(remedyFound{errBucketFilled})
-				return
-			}
-			if !errors.Is(err, kv.ErrLogRewound) && f.isOwnBucket() {
+			switch info, ok := f.currentLog(); {
+			case !ok:
+			case !errors.Is(err, kv.ErrLogRewound) && info.Created.UnixNano() == f.log.getIdentity().CreatedUnixNano:
 				f.post(remedyFound{errBucketBack})
+				return
+			case f.awaitsRefill() && f.isRefilled(info):
+				f.post(remedyFound{errBucketFilled})
 				return
 			}
 			lookForBucket = bucketPause()
@@ -78,12 +79,12 @@ func (f *Follower) awaitRemedy(err error, report *repair.Report, tried repair.Pe
 	}
 }
 
-// isOwnBucket reports whether the server has the log of the store's cursor. It does not hold up a permit for long.
-func (f *Follower) isOwnBucket() bool {
+// currentLog describes the log that the server has now. It does not hold up a permit for long.
+func (f *Follower) currentLog() (_ kv.LogInfo, ok bool) {
 	ctx, cancel := context.WithTimeout(f.ctx, closeTimeout)
 	defer cancel()
 	info, err := f.cfg.Watcher.Info(ctx)
-	return err == nil && info.Created.UnixNano() == f.log.getIdentity().CreatedUnixNano
+	return info, err == nil
 }
 
 // refused records a refusal. Only the first of a series is logged.
@@ -104,7 +105,8 @@ func (f *Follower) clearRefusal() { f.draft.Err, f.repairs.refusals = nil, 0 }
 // openUnlessPermitted opens a watch, or fails so that a repair starts if a permit applies. A watch can open on a rewound
 // log that only an audit had detected.
 func (f *Follower) openUnlessPermitted(req kv.OpenRequest, adopted bool) (kv.Watch, error) {
-	w, err := creatingBucket(f, func() (kv.Watch, error) { return f.cfg.Watcher.Open(f.ctx, req) })
+	ctx := bucket.OnEarlyPull(f.ctx, f.expectBacklog)
+	w, err := creatingBucket(f, func() (kv.Watch, error) { return f.cfg.Watcher.Open(ctx, req) })
 	if err != nil || adopted || req.After.IsNone() || !f.permit().Applies(req.After, req.Known, w.Info()) {
 		return w, err
 	}

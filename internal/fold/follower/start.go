@@ -53,6 +53,9 @@ func (f *Follower) starter() starter {
 
 // reportToStart passes on a status that has just been published.
 func (f *Follower) reportToStart(s *Status) {
+	if s.watch != nil {
+		f.backlogDue.Store(nil)
+	}
 	repairing, refusal := s.Phase == machine.PhaseRepairing, isRefusal(s.WatchErr)
 	r := start.Report{
 		Refusal: refusal, Answer: s.watch != nil || s.queued || repairing || faultOf(s.WatchErr) != "",

@@ -1,20 +1,27 @@
 package nodes
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"log/slog"
 	"net"
 	"net/http"
 	"path/filepath"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold"
+	"github.com/typedfold/fold/foldtest"
+	"github.com/typedfold/fold/internal/fold/start"
 	"github.com/typedfold/fold/internal/testkit"
 	naturalv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
@@ -178,4 +185,116 @@ func TestAnEmptyStartDoesNotWaitForAServerThatOpensNoWatch(t *testing.T) {
 			t.Errorf("Open returns %v, want an empty node", err)
 		}
 	})
+}
+
+func TestAnEmptyStartFailsInAnAccountWithoutJetStream(t *testing.T) {
+	t.Parallel()
+	s := natstest.New(t, natstest.Options{Tune: func(o *server.Options) {
+		o.Accounts = []*server.Account{server.NewAccount("plain")}
+		o.Users = []*server.User{{Username: "app", Password: "right", Account: o.Accounts[0]}}
+	}})
+	nc := connectThrough(t, s, new(outageDialer), nats.UserInfo("app", "right"))
+	_, err := openEmpty(testkit.Context(t), t, nc, "")
+	if want := "JetStream not enabled for account"; err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("Open returns %v, want %q", err, want)
+	}
+}
+
+func TestAnEmptyStartFailsAtTheLimitOfConsumers(t *testing.T) {
+	t.Parallel()
+	s, ctx := natstest.New(t), testkit.Context(t)
+	nodetest.Open(t, s, "", fold.InMemory(), nodetest.Create)
+	js := testkit.Value(jetstream.New(nodetest.Connect(t, s)))
+	config := testkit.Value(js.Stream(ctx, "KV_test")).CachedInfo().Config
+	config.MaxConsumers = 1
+	testkit.Value(js.UpdateStream(ctx, config))
+	_, err := openEmpty(ctx, t, nodetest.Connect(t, s), "")
+	if want := "--max-consumers"; !strings.Contains(fold.Hint(err), want) {
+		t.Errorf("Open returns %v, want a hint with %q", err, want)
+	}
+}
+
+// slowDialer makes connections on which the first rows, and all behind them, take longer than start.OutageLimit.
+type slowDialer struct{ t *testing.T }
+
+func (d slowDialer) Dial(network, address string) (net.Conn, error) {
+	conn, err := net.Dial(network, address)
+	// Real time: the delay is the fault.
+	delay := sync.OnceFunc(func() { <-testkit.Within(d.t, start.OutageLimit+time.Second).Done() })
+	return &slowConn{Conn: conn, delay: delay}, err
+}
+
+type slowConn struct {
+	net.Conn
+	delay  func()
+	pulled atomic.Bool
+}
+
+func (c *slowConn) Write(b []byte) (int, error) {
+	if bytes.Contains(b, []byte("CONSUMER.MSG.NEXT")) {
+		c.pulled.Store(true)
+	}
+	return c.Conn.Write(b)
+}
+
+func (c *slowConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	if c.pulled.Load() {
+		c.delay()
+	}
+	return n, err
+}
+
+func TestAnEmptyStartWaitsForRowsOnASlowLink(t *testing.T) {
+	t.Parallel()
+	s := natstest.New(t)
+	putSiteRange(t, nodetest.Open(t, s, "", fold.InMemory(), nodetest.Create), 0, 20)
+	nc := testkit.Value(nats.Connect(s.URL(), nats.SetCustomDialer(slowDialer{t})))
+	t.Cleanup(nc.Close)
+	db := testkit.Value(openEmpty(testkit.Context(t), t, nc, ""))
+	if n := testkit.Value(nodetest.ScanSites(t, db)); n != 20 {
+		t.Errorf("Open returns with %d sites, want 20", n)
+	}
+}
+
+func TestAnInterruptedFirstLoadSaysThatItHasSomeRows(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		log, logged := kvtest.NewLog(kvtest.Options{Bucket: "test"}), testkit.NewLog(t, "the node")
+		putSiteRange(t, foldtest.Open(t, naturalv1fold.Test, onBucket(log)), 0, 20)
+		db := foldtest.Open(t, naturalv1fold.Test, fold.AllowEmptyStart(), onBucket(&vanishingLog{Log: log}),
+			fold.Logger(slog.New(slog.NewTextHandler(logged, nil))))
+		n := testkit.Value(nodetest.ScanSites(t, db))
+		if want := "only a part of the rows"; n != 1 || !strings.Contains(logged.String(), want) {
+			t.Errorf("Open returns with %d sites, want 1 and %q in the log", n, want)
+		}
+		if err, want := db.Ready(), "without some of its rows"; err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("Ready returns %v, want %q", err, want)
+		}
+	})
+}
+
+// vanishingLog is a bucket whose server goes away after it has delivered one row.
+type vanishingLog struct {
+	*kvtest.Log
+	gone atomic.Bool
+}
+
+func (l *vanishingLog) Open(ctx context.Context, req kv.OpenRequest) (kv.Watch, error) {
+	if l.gone.Load() {
+		return nil, kv.ErrWatchLost
+	}
+	w, err := l.Log.Open(ctx, req)
+	return vanishingWatch{w, &l.gone}, err
+}
+
+type vanishingWatch struct {
+	kv.Watch
+	gone *atomic.Bool
+}
+
+func (w vanishingWatch) Next(ctx context.Context, into kv.Delivery, _, maxBytes int) (kv.Delivery, error) {
+	if w.gone.Swap(true) {
+		return into, kv.ErrWatchLost
+	}
+	return w.Watch.Next(ctx, into, 1, maxBytes)
 }

@@ -1,0 +1,107 @@
+package nodes
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/typedfold/fold"
+	"github.com/typedfold/fold/foldtest"
+	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
+	ownedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1"
+	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
+	"github.com/typedfold/fold/internal/testkit/nodetest"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/kv/kvtest"
+)
+
+func onBucket(b kv.Bucket) fold.Option {
+	return func(c *fold.Config) {
+		c.Buckets = func(string, fold.BucketConfig, bool) (kv.Bucket, error) { return b, nil }
+	}
+}
+
+func TestANodeInMemoryKeepsItsRowsUntilANewBucketHasOneOfThem(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		log, ctx := kvtest.NewLog(kvtest.Options{Bucket: "tunnels"}), t.Context()
+		open := func(opts ...fold.Option) *fold.DB[ownedv1fold.TunnelsTables] {
+			return foldtest.Open(t, ownedv1fold.Tunnels, append(opts, fold.InMemory(), onBucket(log))...)
+		}
+		log.Set("note.a1", "{}")
+		db, withoutRows := open(fold.Scope("note.a", "stray")), open(fold.Scope("note.z"))
+		expect := func(after string, want bool) {
+			t.Helper()
+			time.Sleep(time.Minute)
+			_, got, err := db.Tables.Note.Get(ctx, ownedv1fold.NoteKey{ID: "a1"})
+			if got != want || err != nil {
+				t.Fatalf("after %s, the node has its old row: %v (%v), want %v", after, got, err, want)
+			}
+		}
+		log.Set("note.a1", "not JSON")
+		expect("a rejected value in the old bucket", true)
+		log.Recreate()
+		log.Set("stray", "{}")
+		expect("a key of no table", true)
+		log.Set("note.b1", "{}")
+		expect("a row of another scope", true)
+		log.Remove("note.a2")
+		expect("a delete", true)
+		log.Set("note.a3", "not JSON")
+		expect("a rejected value", true)
+		writer := open()
+		session := testkit.Value(writer.OpenSession(ctx, time.Minute, nil))
+		testkit.Value(writer.With(session).Note.Put(ctx, &ownedv1.Note{Id: "a4"}))
+		expect("a session's row", true)
+		awaitsRow := db.Ready() != nil
+		if err := withoutRows.Ready(); err != nil || !awaitsRow {
+			t.Errorf("the node with rows waits: %v, and the other has %v; want true and no error", awaitsRow, err)
+		}
+		log.Set("note.a5", "{}")
+		expect("a lasting row", false)
+	})
+}
+
+// crowdedLog is a bucket with a thousand nodes. It counts the calls of Scan.
+type crowdedLog struct {
+	*kvtest.Log
+	scans atomic.Int64
+}
+
+func (l *crowdedLog) Info(ctx context.Context) (kv.LogInfo, error) {
+	info, err := l.Log.Info(ctx)
+	info.Consumers = 1000
+	return info, err
+}
+
+func (l *crowdedLog) Scan(ctx context.Context, scope kv.Scope) iter.Seq2[kv.Entry, error] {
+	l.scans.Add(1)
+	return l.Log.Scan(ctx, scope)
+}
+
+func TestALargeFleetRarelyListsTheBucketThatItWaitsFor(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		log := &crowdedLog{Log: kvtest.NewLog(kvtest.Options{Bucket: "test"})}
+		db := foldtest.Open(t, naturalv1fold.Test, fold.InMemory(), onBucket(log))
+		testkit.Value(db.Tables.Site.Put(t.Context(), nodetest.Site(0)))
+		time.Sleep(10 * time.Minute)
+		log.Recreate()
+		log.Set("stray", "")
+		time.Sleep(10 * time.Minute)
+		if n := log.scans.Swap(0); n != 1 {
+			t.Errorf("the node has listed an idle bucket %d times, want once", n)
+		}
+		for i := range 600 {
+			log.Set("stray", fmt.Sprint(i))
+			time.Sleep(time.Second)
+		}
+		const most = 600/16 + 1 // the pause is 20 s, less a fifth for its jitter
+		if n := log.scans.Load(); n == 0 || n > most {
+			t.Errorf("the node has listed a busy bucket %d times in 10 minutes, want 1 to %d", n, most)
+		}
+	})
+}

@@ -471,6 +471,9 @@ func (w *waiter) notServed() error {
 			"if they get no more requests: fold fleet forget --bucket " + w.bucket + " --missing"
 		if len(r.Applied)+len(r.Behind) == 0 {
 			hint = "only a running node removes those whose ForgetAfter has passed; " + hint
+		} else if !slices.ContainsFunc(r.Missing, func(n Node) bool { return !n.expires }) {
+			hint = "if the missing nodes were replaced, wait again: the others remove them once their ForgetAfter " +
+				"has passed, and NATS has been back for a minute or two after an outage; otherwise " + hint
 		}
 	case slices.ContainsFunc(r.Behind, func(n Node) bool { return n.Reason == reasonUnconfirmed }):
 		hint = "a node has missed updates, and may serve rows that were deleted; its status has the command that lists them; " +

@@ -17,6 +17,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/internal/testkit/nodetest"
 	"github.com/typedfold/fold/runtime/artifact"
+	"github.com/typedfold/fold/runtime/fleet"
 	"github.com/typedfold/fold/runtime/store"
 	"github.com/typedfold/fold/runtime/store/pebblestore"
 )
@@ -142,5 +143,28 @@ func awaitHint(t *testing.T, db *nodetest.DB, want string) {
 	t.Helper()
 	if testkit.Poll(testkit.Context(t), func() bool { return strings.Contains(db.Status().Hint, want) }) != nil {
 		t.Fatalf("the hint is %q, want %q", db.Status().Hint, want)
+	}
+}
+
+func TestAWaitSaysThatReplacedPodsAreForgotten(t *testing.T) {
+	t.Parallel()
+	s, ctx := natstest.New(t), testkit.Context(t)
+	putSiteRange(t, nodetest.Open(t, s, "", fold.InMemory(), nodetest.Create, fold.Join("new", nil)), 0, 1)
+	js := testkit.Value(jetstream.New(nodetest.Connect(t, s)))
+	nodes := testkit.Value(fleet.Open(ctx, js, "test"))
+	testkit.Value(nodes.WaitAll(ctx, fleet.MinNodes(1)))
+	for _, forgetAfter := range []time.Duration{0, time.Hour} {
+		entry := fmt.Appendf(nil, `{"name":"old","instance":"ABC","forget_after":%d}`, forgetAfter)
+		testkit.Value(js.Publish(ctx, "$KV.test-fleet.old", entry))
+		var hint string
+		testkit.Eventually(t, "a wait that misses only the old pod", func() bool {
+			// Real time: only its deadline ends a wait for a missing node.
+			report, err := nodes.WaitAll(testkit.Within(t, time.Second))
+			hint = fold.Hint(err)
+			return len(report.Applied) == 1 && strings.Contains(hint, "missing nodes")
+		})
+		if want := forgetAfter > 0; strings.Contains(hint, "wait again") != want {
+			t.Errorf("with a ForgetAfter of %v the hint is %q; want the advice to wait: %v", forgetAfter, hint, want)
+		}
 	}
 }

@@ -20,7 +20,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
-// TestDeployments runs nova with the arguments of each file in deploy/, and sends its probes without a token.
+// TestDeployments runs nova with the arguments of each file in deploy/, and sends its probes and its scrape.
 func TestDeployments(t *testing.T) {
 	t.Parallel()
 	ca, roots := newAuthority(t, "ours"), x509.NewCertPool()
@@ -28,7 +28,9 @@ func TestDeployments(t *testing.T) {
 	kubelet := http.Client{Timeout: testkit.Patience, Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: &tls.Config{RootCAs: roots}}}
 	files := map[string]string{"auth.json": filepath.Join(t.TempDir(), "auth.json")}
 	files["tls.crt"], files["tls.key"] = ca.issue(t, "nova", true)
-	if err := os.WriteFile(files["auth.json"], []byte(`{"grants":[{"name":"a","token":"t","namespaces":{"*":["admin"]}}]}`), 0o600); err != nil {
+	const grants = `{"grants":[{"name":"a","token":"t","namespaces":{"*":["admin"]}},
+		{"name":"prometheus","token":"p"}]}`
+	if err := os.WriteFile(files["auth.json"], []byte(grants), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	cluster := natstest.New(t)
@@ -43,8 +45,12 @@ func TestDeployments(t *testing.T) {
 				"--metrics": r.printed(t, `https://([\d.:]+)/metrics`)[1],
 			}
 			for _, p := range s.Probes {
+				request := testkit.Value(http.NewRequest(http.MethodGet, p.Scheme+"://"+at[p.Flag]+p.Path, nil))
+				if p.HasToken {
+					request.Header.Set("Authorization", "Bearer p")
+				}
 				testkit.Eventually(t, "200 from "+p.Path, func() bool {
-					a, err := kubelet.Get(p.Scheme + "://" + at[p.Flag] + p.Path)
+					a, err := kubelet.Do(request)
 					if err != nil {
 						t.Fatal(err)
 					}

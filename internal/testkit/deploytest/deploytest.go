@@ -24,8 +24,11 @@ type Service struct {
 	kill     time.Duration // from SIGTERM to SIGKILL; 0 if the file does not set it
 }
 
-// Probe is a GET that must succeed. Flag is the flag with the address of its port.
-type Probe struct{ Scheme, Flag, Path string }
+// Probe is a GET of the kubelet or Prometheus that must succeed. Flag is the flag with the address of its port.
+type Probe struct {
+	Scheme, Flag, Path string
+	HasToken           bool
+}
 
 // Read returns the services of the files that match the patterns, which are relative to dir.
 func Read(t *testing.T, dir string, patterns ...string) (all []Service) {
@@ -39,7 +42,7 @@ func Read(t *testing.T, dir string, patterns ...string) (all []Service) {
 			s := Service{File: filepath.Base(file)}
 			switch filepath.Ext(file) {
 			case ".yaml":
-				s.manifest(t, read(t, file))
+				s.manifest(t, file)
 			case ".conf":
 				name, _, _ := strings.Cut(s.File, "-")
 				s.unit(t, read(t, filepath.Join(filepath.Dir(file), name+".service"))+read(t, file))
@@ -61,9 +64,11 @@ func Read(t *testing.T, dir string, patterns ...string) (all []Service) {
 func (s Service) Local(t *testing.T, natsURL string, files map[string]string) []string {
 	t.Helper()
 	args := slices.Clone(s.Args)
-	for i, arg := range args[1:] {
+	for i, arg := range args {
 		flag, value, ok := strings.Cut(arg, "=")
 		switch {
+		case i == 0 && !strings.HasPrefix(arg, "-"):
+			continue // a subcommand
 		case !ok:
 			t.Fatalf("write %s as --flag=value", arg)
 		case strings.Contains(value, "://"):
@@ -80,7 +85,7 @@ func (s Service) Local(t *testing.T, natsURL string, files map[string]string) []
 				t.Errorf("%s, but the program is killed after %v", arg, s.kill)
 			}
 		}
-		args[i+1] = flag + "=" + value
+		args[i] = flag + "=" + value
 	}
 	return args
 }

@@ -8,8 +8,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"go.yaml.in/yaml/v4"
 )
 
 // unit reads a systemd unit.
@@ -68,21 +66,15 @@ type pod struct {
 			Name          string
 			ContainerPort int
 		}
+		Resources                                   struct{ Limits struct{ Memory string } }
 		VolumeMounts                                []struct{ MountPath string }
 		StartupProbe, LivenessProbe, ReadinessProbe probe
 	}
 }
 
 // manifest reads a Kubernetes manifest whose first document is the workload.
-func (s *Service) manifest(t *testing.T, text string) {
-	var tree any
-	check(t, yaml.Unmarshal([]byte(text), &tree))
-	b, err := json.Marshal(tree) // encoding/json matches the field names without tags
-	check(t, err)
-	var workload struct {
-		Spec struct{ Template struct{ Spec pod } }
-	}
-	check(t, json.Unmarshal(b, &workload))
+func (s *Service) manifest(t *testing.T, file string) {
+	workload := objects(t, file)[0]
 	spec := workload.Spec.Template.Spec
 	if sc := spec.SecurityContext; sc.FSGroup == 0 || sc.FSGroupChangePolicy == "OnRootMismatch" {
 		t.Errorf("%s: with %+v, the pod can't open its files after a change of runAsUser", s.File, sc)
@@ -102,8 +94,10 @@ func (s *Service) manifest(t *testing.T, text string) {
 		if flags[get.Port] == "" {
 			t.Fatalf("%s: the probe %+v names no port of the container", s.File, get)
 		}
-		s.Probes = append(s.Probes, Probe{strings.ToLower(cmp.Or(get.Scheme, "http")), flags[get.Port], get.Path})
+		scheme := strings.ToLower(cmp.Or(get.Scheme, "http"))
+		s.Probes = append(s.Probes, Probe{Scheme: scheme, Flag: flags[get.Port], Path: get.Path})
 	}
+	s.Probes = append(s.Probes, scrape(t, file, workload, flags))
 }
 
 // expand replaces each $(NAME) in args, as the kubelet does. A variable that the cluster fills gets a sample value.

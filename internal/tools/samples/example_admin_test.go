@@ -349,7 +349,10 @@ func Example_adminAPI() {
 	resigned := make(chan error)
 	go func() { resigned <- two.control(controlling) }()
 	sandbox.Await(ctx, func() bool {
-		tenant, _, _ := one.db.Tables.Tenant.Get(ctx, adminv1fold.TenantKey{ID: "acme"})
+		tenant, _, err := one.db.Tables.Tenant.Get(ctx, adminv1fold.TenantKey{ID: "acme"})
+		if err != nil {
+			log.Fatal(err)
+		}
 		return tenant.GetEmptied()
 	})
 	resign()

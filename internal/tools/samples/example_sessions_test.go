@@ -35,7 +35,10 @@ func Example_sessionsSeveralNames() {
 		break // the batch has arrived
 	}
 
-	before, _ := db.Tables.Claim.Count(ctx, gatewayv1fold.ClaimAll())
+	before, err := db.Tables.Claim.Count(ctx, gatewayv1fold.ClaimAll())
+	if err != nil {
+		log.Fatal(err)
+	}
 	if err := session.Close(ctx); err != nil {
 		log.Fatal(err)
 	}

@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 // TestTunnelRouterIsCopied follows the small router's README in a module of its own.
@@ -55,22 +56,50 @@ func TestTunnelRouterIsCopied(t *testing.T) {
 	}
 }
 
+// TestFlagServiceIsCopied follows the guide to pods without a volume, in a module of its own.
+func TestFlagServiceIsCopied(t *testing.T) {
+	testkit.Long(t)
+	t.Parallel()
+	steps := copySteps(t, "docs/guides/stateless.md", 3)
+	prepare, args, _ := strings.Cut(steps[1].commands, "\nflags ")
+	turnOff, url, _ := strings.Cut(steps[2].commands, "curl ")
+	sh := play(t, stableDir(t), []step{
+		{commands: "export NATS_URL=" + natstest.New(t).URL()},
+		steps[0],
+		{commands: "go list -deps -test . >/dev/null"}, // the tests import nothing internal either
+	})
+	typeLines(t, sh, prepare)
+	start := "flags " + strings.NewReplacer(":8080", ":0", ":8081", ":0").Replace(args)
+	service := strings.TrimSuffix(startUntil(t, sh, start, "requests on", `127\.0\.0\.1:\d+, admin`), ", admin")
+	typeLines(t, sh, turnOff)
+	url = strings.Replace(strings.TrimSpace(url), "127.0.0.1:8080", service, 1)
+	if got, want := askHost(t, url, ""), `200 {"enabled":false,"percent":0}`; got != want {
+		t.Errorf("the guide's request gets %s, want %s", got, want)
+	}
+}
+
 func TestLargerExamplesAreCopied(t *testing.T) {
 	testkit.Long(t)
 	t.Parallel()
 	for _, name := range []string{"routes", "hashring"} {
 		t.Run(name, func(t *testing.T) {
-			readme := string(testkit.Value(os.ReadFile(repository + "/examples/" + name + "/README.md")))
-			_, section, _ := strings.Cut(readme, "\n## Copy it\n")
-			section, _, _ = strings.Cut(section, "\n## ")
-			steps, err := parse(section)
-			if err != nil || len(steps) != 1 {
-				t.Fatalf("the section has %d blocks, want 1: %v", len(steps), err)
-			}
-			steps[0].prints = []string{"The buf files have all that fold needs.", "To declare a table..."}
+			steps := copySteps(t, "examples/"+name+"/README.md", 1)
 			play(t, stableDir(t), append(steps, step{commands: "test -x bin/" + name}))
 		})
 	}
+}
+
+// copySteps returns the blocks of a document's section "Copy it".
+func copySteps(t *testing.T, file string, want int) []step {
+	t.Helper()
+	_, section, _ := strings.Cut(string(testkit.Value(os.ReadFile(repository+"/"+file))), "\n## Copy it\n")
+	section, _, _ = strings.Cut(section, "\n## ")
+	steps, err := parse(section)
+	if err != nil || len(steps) != want {
+		t.Fatalf("the section has %d blocks, want %d: %v", len(steps), want, err)
+	}
+	steps[0].prints = []string{"The buf files have all that fold needs.", "To declare a table..."}
+	return steps
 }
 
 // startUntil starts a program and reads its output up to the line that has last. It returns what matches a pattern.

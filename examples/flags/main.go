@@ -1,0 +1,117 @@
+// Flags serves feature flags from memory, and writes no file. It connects to NATS_URL, with the file NATS_CREDS if
+// that is set. fold's docs/guides/stateless.md shows how to copy it, and how to run it on Kubernetes.
+package main
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"io"
+	"log"
+	"net"
+	"net/http"
+	"os"
+	"os/signal"
+	"syscall"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/typedfold/fold"
+	"github.com/typedfold/fold/examples/flags/internal/gen/flags/v1/flagsv1fold"
+)
+
+func main() {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	if err := run(ctx, os.Args[1:], os.Stdout); err != nil {
+		log.Fatalln(err, fold.Hint(err))
+	}
+}
+
+// run opens its ports only once it has the flags. Until then the pod is not ready, and a rollout keeps the old pods.
+func run(ctx context.Context, args []string, out io.Writer) error {
+	fs := flag.NewFlagSet("flags", flag.ExitOnError)
+	listen := fs.String("listen", "127.0.0.1:8080", "`address` for requests")
+	admin := fs.String("admin", "127.0.0.1:8081", "`address` for probes, metrics and the status page; keep it private")
+	allowEmpty := fs.Bool("allow-empty-start", false, "serve the defaults if NATS can't be reached at the start")
+	_ = fs.Parse(args) // exits after an error
+
+	var login []nats.Option
+	if creds := os.Getenv("NATS_CREDS"); creds != "" {
+		login = append(login, nats.UserCredentials(creds))
+	}
+	nc, err := fold.Connect(ctx, os.Getenv("NATS_URL"), login...)
+	if err != nil {
+		return err
+	}
+	defer nc.Close()
+
+	options := []fold.Option{
+		fold.InMemory(),                     // no directory
+		fold.Resident(flagsv1fold.FlagDesc), // for Peek
+		fold.Join("", nil),                  // for fold wait, under the pod's name
+		fold.ForgetAfter(2 * time.Minute),   // a dead pod's name does not come back
+	}
+	if *allowEmpty {
+		options = append(options, fold.AllowEmptyStart())
+	}
+	db, err := fold.Open(ctx, nc, "", flagsv1fold.Flags, options...) // waits for the rows
+	if err != nil {
+		return err
+	}
+	defer db.Close() // leaves the fleet
+
+	if loaded := db.Status().EmptySince.IsZero(); loaded {
+		if err := awaitFirstFlag(ctx, db, out); err != nil {
+			return err
+		}
+	}
+	return serve(ctx, db, *listen, *admin, out)
+}
+
+// awaitFirstFlag waits while the table is empty. If the bucket was re-created, the old pods have the only flags.
+func awaitFirstFlag(ctx context.Context, db *database, out io.Writer) error {
+	for first := true; ; first = false {
+		for range db.Tables.Flag.PeekAll(flagsv1fold.FlagAll()) {
+			return nil
+		}
+		if first {
+			fmt.Fprintln(out, "the bucket has no flags; waiting for the first one")
+		}
+		select {
+		case <-time.After(time.Second):
+		case <-ctx.Done():
+			return fmt.Errorf("wait for the first flag: %w", ctx.Err())
+		}
+	}
+}
+
+// serve answers on both addresses until ctx ends, and then lets the open requests finish.
+func serve(ctx context.Context, db *database, publicAddr, adminAddr string, out io.Writer) error {
+	publicPort, err := net.Listen("tcp", publicAddr)
+	if err != nil {
+		return err
+	}
+	defer publicPort.Close()
+	adminPort, err := net.Listen("tcp", adminAddr)
+	if err != nil {
+		return err
+	}
+	public := &http.Server{Handler: handler(db), ReadHeaderTimeout: 5 * time.Second}
+	admin := &http.Server{Handler: db.Handler(), ReadHeaderTimeout: 5 * time.Second}
+	defer admin.Close()
+
+	failed := make(chan error, 2)
+	go func() { failed <- public.Serve(publicPort) }()
+	go func() { failed <- admin.Serve(adminPort) }()
+	fmt.Fprintf(out, "requests on http://%s, admin on http://%s\n", publicPort.Addr(), adminPort.Addr())
+	select {
+	case err := <-failed:
+		return err
+	case <-ctx.Done():
+	}
+	grace, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	defer cancel()
+	return public.Shutdown(grace)
+}

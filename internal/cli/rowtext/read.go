@@ -52,6 +52,7 @@ type Reader struct {
 	inUndoFile  bool
 	hasMapping  bool     // the input has one where a row belongs
 	hasFlaw     bool     // the input has a mistake of syntax
+	hasEntries  bool     // some input had an entry of a bucket in place of a row
 	path        []string // of the current field
 	shownSteps  int      // of path, if the rest is inside a secret; otherwise 0
 	hasSecrets  bool     // of the current row's table
@@ -227,6 +228,15 @@ func (r *Reader) row(n *node, table string, listed bool) {
 		return
 	}
 	t, err := r.tableOf(n, table, listed)
+	if r.isBucketEntry(n, t) && (err == nil || table == "") {
+		if r.hasEntries { // the advice is too long to repeat
+			r.fail(n.line, notARow)
+		} else {
+			r.fail(n.line, "%s; convert each table's lines with `%s`, and give --table", notARow, convertEntries)
+		}
+		r.hasEntries = true
+		return
+	}
 	if err != nil {
 		r.fail(n.line, "%v", err)
 		return

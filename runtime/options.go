@@ -76,6 +76,9 @@ func (b BatchOptions) Validate() error {
 // bulkParts is the number of commits into which a large backlog is divided. More would save memory, but each costs several syncs.
 const bulkParts = 20
 
+// firstBulkUpdates is the backlog from which a first load is cheaper by ingest.
+const firstBulkUpdates = 16_000
+
 // limits fills in the defaults, and fits those to the memory budget.
 func (b BatchOptions) limits(memory budget.Bytes) machine.Config {
 	c := machine.Config{
@@ -86,6 +89,9 @@ func (b BatchOptions) limits(memory budget.Bytes) machine.Config {
 		BulkParts:    bulkParts,
 		QueueUpdates: b.Queue,
 		MaxFailures:  MaxFailures,
+	}
+	if b.Max == 0 && b.BulkMax == 0 {
+		c.FirstBulkUpdates = firstBulkUpdates
 	}
 	c.FitUpdates = cmp.Or(b.BulkMax, max(memory.BulkUpdates(DefaultBulkMax), b.Max))
 	c.FitBytes = cmp.Or(b.BulkMaxBytes, max(memory.Bulk(DefaultBulkMaxBytes), b.MaxBytes))

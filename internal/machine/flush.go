@@ -48,9 +48,18 @@ func (c *Config) bulkSize(backlog uint64) int {
 	return int(min(part, uint64(c.BulkUpdates)))
 }
 
+// ordinarySize is the bulk size of a watch whose flushes keep the ordinary bounds.
+const ordinarySize = 0
+
+// loadsInBulk reports whether FirstBulkUpdates applies to a first load of a backlog.
+func (c *Config) loadsInBulk(backlog uint64) bool {
+	enabled := c.FirstBulkUpdates > 0 && c.HasStore && !c.Windowed && !c.Extends
+	return enabled && backlog >= uint64(c.FirstBulkUpdates)
+}
+
 // limits returns the current bounds of one flush.
 func (m *M) limits() (updates, bytes int) {
-	if m.watch.bulk && !m.cfg.Extends {
+	if m.watch.bulk && !m.cfg.Extends && m.watch.bulkSize != ordinarySize {
 		return lowered(m.watch.bulkSize, m.cfg.FitUpdates), lowered(m.cfg.BulkBytes, m.cfg.FitBytes)
 	}
 	return m.cfg.MaxUpdates, m.cfg.MaxBytes

@@ -34,6 +34,9 @@ type Config struct {
 	FitUpdates, FitBytes int
 	// BulkParts, if not 0, lowers BulkUpdates to that part of the backlog, but not below MaxUpdates.
 	BulkParts int
+	// FirstBulkUpdates, if not 0, is a smaller backlog from which the flushes of a first load are bulk too. They stay
+	// within MaxUpdates and MaxBytes.
+	FirstBulkUpdates int
 	// Extends makes such a flush large by extending it instead; see HooksDone.Extend.
 	Extends bool
 	// QueueUpdates and QueueBytes pause receiving while that much waits for a flush. The limits of a flush apply
@@ -231,6 +234,9 @@ func (m *M) opened(in Opened, out []Effect) []Effect {
 	m.audit.stale = true // the log may have been rewound and rewritten meanwhile
 	m.watch.bulk = !m.cfg.Windowed && in.Backlog >= uint64(m.cfg.BulkUpdates)
 	m.watch.bulkSize = m.cfg.bulkSize(in.Backlog)
+	if !m.watch.bulk && m.committed.IsNone() && m.cfg.loadsInBulk(in.Backlog) {
+		m.watch.bulk, m.watch.bulkSize = true, ordinarySize
+	}
 	return m.noteCaughtUp(out)
 }
 

@@ -33,7 +33,7 @@ func InMemory() Option { return func(c *Config) { c.Store.InMemory = true } }
 // left. It refuses the option together with [StrictReadiness].
 func AllowEmptyStart() Option { return func(c *Config) { c.emptyStart = true } }
 
-// The defaults of a node in memory. Its store has the rows already, so a larger cache would only repeat them.
+// The defaults of a node in memory. The budget keeps its commits and other buffers small.
 const (
 	inMemoryJournalBytes = 1 << 20
 	inMemoryBudget       = 32 << 20

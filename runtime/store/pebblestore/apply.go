@@ -36,6 +36,9 @@ func (s *Store) Apply(ctx context.Context, b *store.Batch, c kv.Cursor) error {
 	if err != nil {
 		return fmt.Errorf("pebblestore: apply at %v: %w", c, err)
 	}
+	if s.inMemory != nil {
+		return s.applyInMemory(b, c)
+	}
 	if err := s.setHydrating(b.Bulk); err != nil {
 		return fmt.Errorf("pebblestore: apply at %v: %w", c, err)
 	}
@@ -225,7 +228,7 @@ func (s *Store) Sync(ctx context.Context) error {
 	if s.opts.ReadOnly {
 		return fmt.Errorf("pebblestore: sync: %w", store.ErrReadOnly)
 	}
-	if err := ctx.Err(); err != nil {
+	if err := ctx.Err(); err != nil || s.inMemory != nil {
 		return err
 	}
 	if err := s.log.guard(s.syncNow); err != nil {
@@ -240,7 +243,7 @@ func (s *Store) syncNow() error {
 	now := s.applied
 	done := s.durable.n >= now.n
 	s.mu.Unlock()
-	if done || s.opts.InMemory {
+	if done {
 		return nil
 	}
 	if err := s.db.LogData(nil, pebble.Sync); err != nil {

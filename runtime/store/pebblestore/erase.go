@@ -103,7 +103,7 @@ func (s *Store) erase(ctx context.Context, c erase.Class) (worked time.Duration,
 	if err = p.run(ctx); err == nil {
 		err = s.betweenCommits(func() error {
 			s.erasing.queue.Done(c)
-			return s.db.Set(eraseKey, s.erasing.queue.Record(), s.syncOption())
+			return s.db.Set(eraseKey, s.erasing.queue.Record(), pebble.Sync)
 		})
 	}
 	if err != nil {

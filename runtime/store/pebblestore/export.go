@@ -37,11 +37,11 @@ func (s *Store) export(ctx context.Context, dir string) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if s.opts.InMemory {
+	if s.inMemory != nil {
 		if err := clearTarget(vfs.Default, dir); err != nil {
 			return err
 		}
-		return s.log.guard(func() error { return s.exportFromMemory(dir) })
+		return s.exportFromMemory(ctx, dir)
 	}
 	if err := clearTarget(s.fs, dir); err != nil {
 		return err
@@ -96,7 +96,7 @@ func (s *Store) Settle(ctx context.Context) error {
 	if s.opts.ReadOnly {
 		return fmt.Errorf("pebblestore: settle: %w", store.ErrReadOnly)
 	}
-	if err := ctx.Err(); err != nil {
+	if err := ctx.Err(); err != nil || s.inMemory != nil {
 		return err
 	}
 	s.hydrating.Store(false)

@@ -1,69 +1,160 @@
 package pebblestore
 
 import (
+	"context"
 	"errors"
+	"fmt"
+	"os"
 	"path/filepath"
+	"sync/atomic"
 
-	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/objstorage/objstorageprovider"
+	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/typedfold/fold/internal/capability"
+	"github.com/typedfold/fold/internal/store/blockmap"
+	"github.com/typedfold/fold/internal/store/layout"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/store"
 )
 
-// A store in memory is the same Pebble database on a memory file system, whose files are on the Go heap. So the
-// settings in this file give up speed for fewer copies of the rows.
+// A store in memory keeps its entries in a blockmap.Map, and uses Pebble only to write an export. It has no replaced
+// values, so it has nothing to erase.
 
-// memoryDir is the store's directory in its own file system.
-const memoryDir = "store"
-
-// inMemory returns the options without the parts that only a disk needs.
-func (o Options) inMemory() Options {
-	o.FS, o.Durability, o.NoRowFile = vfs.NewMem(), None, true
-	o.MinFreeBytes, o.BallastBytes = -1, -1
-	return o
+func openInMemory(o Options) *Store {
+	o.FS = vfs.NewMem() // for the marks
+	s := &Store{dir: "the store in memory", path: "/", opts: o, inMemory: blockmap.New(), disk: new(disk)}
+	s.log = newLogger(o.Logger, o.flushFailTimeout)
+	has := capability.Of(s)
+	has.InMemory, has.Marks, has.Damage = true, markDir{o.FS, s.path}, layout.NewDamageFlag(s.reportDamage)
+	if o.Memory != nil {
+		s.share = o.Memory.join(minMemTable)
+		o.Memory.warnOfLimit(o.Logger)
+		has.Turns, has.Budget = o.Memory.queue, s.share.budget
+	}
+	return s
 }
 
-// fitToMemory changes Pebble's settings for a store in memory.
-func fitToMemory(p *pebble.Options) {
-	p.DisableWAL = true // nothing is recovered
-	p.Levels[0].Compression = p.Levels[1].Compression
-	// With Pebble's 64 MiB, every few flushes of the small memtables would rewrite all rows.
-	p.LBaseMaxBytes = 1 << 20
-	// A compaction holds its input and its output until it ends.
-	for level := range p.TargetFileSizes {
-		p.TargetFileSizes[level] = 256 << 10
+func (s *Store) applyInMemory(b *store.Batch, c kv.Cursor) error {
+	if err := s.inMemory.Apply(b, c); err != nil {
+		capability.Of(s).Damage.Set(err)
+		return fmt.Errorf("pebblestore: apply at %v: %w: %w", c, store.ErrPoisoned, err)
 	}
+	return nil
 }
 
-// syncOption returns the option of a write that must be durable.
-func (s *Store) syncOption() *pebble.WriteOptions {
-	if s.opts.InMemory {
-		return pebble.NoSync // Pebble refuses a sync without a log
+func (s *Store) getInMemory(key []byte, v *store.Value) (bool, error) {
+	view := s.inMemory.View() // first, since Close empties the map
+	if s.closed.Load() {
+		return false, store.ErrClosed
 	}
-	return pebble.Sync
+	return view.Get(key, v)
 }
 
-// exportFromMemory writes a checkpoint into dir, which is on the disk and does not exist.
-func (s *Store) exportFromMemory(dir string) (err error) {
-	const checkpoint = "export"
-	if err := s.db.Flush(); err != nil { // no log has the memtables
-		return err
+func (s *Store) iterInMemory(view *blockmap.View, o store.IterOptions) (store.Iterator, error) {
+	if err := s.refs.acquire(); err != nil {
+		return nil, err
 	}
-	if err := s.db.Checkpoint(checkpoint); err != nil {
-		return err
+	it, _ := view.Iter(o) // never fails
+	return &memoryIterator{it, &s.refs}, nil
+}
+
+// memoryIterator keeps the store open.
+type memoryIterator struct {
+	store.Iterator
+	refs *refs // nil after Close
+}
+
+func (i *memoryIterator) Close() error {
+	if i.refs != nil {
+		i.refs.release()
+		i.refs = nil
 	}
-	defer func() { err = errors.Join(err, s.opts.FS.RemoveAll(checkpoint)) }()
-	names, err := s.opts.FS.List(checkpoint)
+	return i.Iterator.Close()
+}
+
+type memorySnapshot struct {
+	store  *Store
+	cursor kv.Cursor
+	view   atomic.Pointer[blockmap.View] // nil after Close
+}
+
+// snapshotInMemory takes over the caller's reference.
+func (s *Store) snapshotInMemory() store.Snapshot {
+	view := s.inMemory.View()
+	snap := &memorySnapshot{store: s, cursor: view.Cursor()}
+	snap.view.Store(view)
+	return snap
+}
+
+func (s *memorySnapshot) Cursor() kv.Cursor { return s.cursor }
+
+func (s *memorySnapshot) Get(key []byte, v *store.Value) (bool, error) {
+	if view := s.view.Load(); view != nil {
+		return view.Get(key, v)
+	}
+	return false, store.ErrClosed
+}
+
+func (s *memorySnapshot) Iter(o store.IterOptions) (store.Iterator, error) {
+	if view := s.view.Load(); view != nil {
+		return s.store.iterInMemory(view, o)
+	}
+	return nil, store.ErrClosed
+}
+
+func (s *memorySnapshot) Close() error {
+	if s.view.Swap(nil) != nil {
+		s.store.refs.release()
+	}
+	return nil
+}
+
+// exportTableBytes is the size of an exported table. It suits a node with a small budget.
+const exportTableBytes = 2 << 20
+
+// exportFromMemory makes a store on the disk in dir, which does not exist.
+func (s *Store) exportFromMemory(ctx context.Context, dir string) error {
+	to, err := Open(dir, Options{
+		Durability: None, NoRowFile: true, CacheBytes: 1 << 20, MemTableBytes: minMemTable,
+		MinFreeBytes: -1, BallastBytes: -1, Logger: s.opts.Logger,
+	})
 	if err != nil {
 		return err
 	}
-	disk := privateFS{vfs.Default}
-	if err := makeDir(disk, dir); err != nil {
+	view := s.inMemory.View()
+	it, _ := view.Iter(store.IterOptions{}) // never fails
+	for more := it.Next(); more && err == nil; {
+		more, err = to.ingestFrom(ctx, it)
+	}
+	if err = errors.Join(err, it.Err(), it.Close()); err == nil {
+		err = to.Apply(ctx, new(store.Batch), view.Cursor())
+	}
+	if err = errors.Join(err, to.Close()); err != nil {
 		return err
 	}
-	for _, name := range names {
-		from := s.opts.FS.PathJoin(checkpoint, name)
-		if err := vfs.CopyAcrossFS(s.opts.FS, from, disk, filepath.Join(dir, name)); err != nil {
-			return err
+	return os.Remove(filepath.Join(dir, "LOCK")) // a checkpoint has none
+}
+
+// ingestFrom ingests a table that begins with the iterator's current entry. It reports whether entries are left.
+func (s *Store) ingestFrom(ctx context.Context, it store.Iterator) (more bool, err error) {
+	path := s.fs.PathJoin(s.path, bulkName)
+	file, err := s.fs.Create(path, vfs.WriteCategoryUnspecified)
+	if err != nil {
+		return false, err
+	}
+	options := s.bulk.options
+	options.Compression = sstable.SnappyCompression
+	table := sstable.NewWriter(objstorageprovider.NewFileWritable(file), options)
+	for more = true; more && err == nil && table.Raw().EstimatedSize() < exportTableBytes; more = it.Next() {
+		var value []byte
+		if value, err = it.Value(); err == nil {
+			err = table.Set(it.Key(), value)
 		}
 	}
-	return orderedFS{disk}.syncDir(dir)
+	if err = errors.Join(err, table.Close(), ctx.Err()); err != nil {
+		return false, err
+	}
+	return more, s.log.guard(func() error { return s.db.Ingest(context.WithoutCancel(ctx), []string{path}) })
 }

@@ -13,12 +13,20 @@ import (
 )
 
 // Iter opens an iterator over the store as it is now.
-func (s *Store) Iter(o store.IterOptions) (store.Iterator, error) { return s.iter(s.db, o) }
+func (s *Store) Iter(o store.IterOptions) (store.Iterator, error) {
+	if s.inMemory != nil {
+		return s.iterInMemory(s.inMemory.View(), o)
+	}
+	return s.iter(s.db, o)
+}
 
 // Snapshot returns a view of the current state.
 func (s *Store) Snapshot() (store.Snapshot, error) {
 	if err := s.refs.acquire(); err != nil {
 		return nil, err
+	}
+	if s.inMemory != nil {
+		return s.snapshotInMemory(), nil
 	}
 	s.mu.Lock()
 	at := s.applied

@@ -20,6 +20,9 @@ import (
 
 // Get fills v with the value of key.
 func (s *Store) Get(key []byte, v *store.Value) (bool, error) {
+	if s.inMemory != nil {
+		return s.getInMemory(key, v)
+	}
 	if found, ok := s.rows.Get(key, math.MaxUint64, v); ok {
 		return found, nil
 	}

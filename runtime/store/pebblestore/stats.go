@@ -47,14 +47,13 @@ func (s *Store) readStats() store.Stats {
 		return store.Stats{}
 	}
 	defer s.refs.release()
+	if s.inMemory != nil {
+		return store.Stats{MemoryBytes: s.inMemory.View().MemoryBytes()}
+	}
 	m := s.db.Metrics()
 	rows := s.rows.Stats()
-	stats := store.Stats{
+	return store.Stats{
 		DiskBytes:   m.DiskSpaceUsage() + rows.DiskBytes,
 		MemoryBytes: m.MemTable.Size + m.MemTable.ZombieSize + uint64(m.BlockCache.Size) + uint64(m.FileCache.Size) + rows.MemoryBytes,
 	}
-	if s.opts.InMemory {
-		return store.Stats{MemoryBytes: stats.MemoryBytes + stats.DiskBytes}
-	}
-	return stats
 }

@@ -38,7 +38,11 @@ func fillServer(rows synthetic.Set) string {
 	defer server.Stop()
 	bucket := synthetic.OpenBucket(server.URL, script.Bucket)
 	defer bucket.Close()
-	for route := range rows.Routes() {
+	routes := rows.Routes()
+	if *flood {
+		routes = numberedRoutes(rows)
+	}
+	for route := range routes {
 		bucket.PutRoute(route)
 	}
 	bucket.PutRoute(&routesv1.Route{Tenant: script.Tenant, Domain: script.LastDomain})
@@ -62,6 +66,9 @@ func (d *day) measure(filled string) {
 	}
 	if *short {
 		steps = []func(){d.firstStart, d.singleUpdates, d.stopAndStart}
+	}
+	if *flood {
+		steps = []func(){d.firstStart, d.reads, d.floodOfUpdates}
 	}
 	for _, step := range steps {
 		step()

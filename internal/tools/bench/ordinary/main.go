@@ -15,8 +15,10 @@ var (
 	sizes  = flag.String("rows", "100000,1000000", "sizes of the bucket, each a multiple of 40")
 	rounds = rig.Count("rounds", 3, "days for each side and size")
 	names  = flag.String("sides", "fold,indexed,watchall",
-		"any of fold, indexed, memory, watchall, and slipstream's rocksdb and fjall")
+		"any of fold, indexed, memory, memory-indexed, watchall, and slipstream's rocksdb and fjall")
 	short      = flag.Bool("short", false, "measure only the first load, updates and one restart, as slipstream needs")
+	flood      = flag.Bool("flood", false, "measure only the first load, reads and a flood of updates")
+	pad        = flag.Int("pad", 0, "with -flood, more bytes in each route, which compress well")
 	slipstream = flag.String("slipstream", ".tmp/peers/release/slipbench", "slipstream's program")
 )
 
@@ -35,6 +37,10 @@ func sideOf(name string) side {
 		return side{name: name, column: "fold, 3 indexes", program: rig.Program("node"), ours: true}
 	case "memory":
 		return side{name: name, column: "fold, in memory", program: rig.Program("node"), ours: true, stateless: true}
+	case "memory-indexed":
+		s := sideOf("memory")
+		s.name, s.column = name, "fold, in memory, 3 indexes"
+		return s
 	case "watchall":
 		return side{name: name, column: "`WatchAll`", program: rig.Program("watchall"), stateless: true}
 	}

@@ -1,11 +1,12 @@
 // Command node is the README's program in a fleet. Its arguments are the server's URL, the store's directory,
-// "indexed" for the table with three indexes, "fold" for the one without or "memory" for that with fold.InMemory, and
-// "true" if it calls fold.Follow.
+// "indexed" for the table with three indexes, "fold" for the one without, or "memory-indexed" or "memory" for those
+// with fold.InMemory, and "true" if it calls fold.Follow.
 package main
 
 import (
 	"context"
 	"os"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -29,10 +30,10 @@ func main() {
 		c.OnApplied = func(a runtime.Applied) { progress.Advance(a.Cursor.Revision()) }
 	}
 	options := []fold.Option{fold.Join("node", nil), observe}
-	if side == "memory" {
+	if strings.HasPrefix(side, "memory") {
 		options = append(options, fold.InMemory())
 	}
-	if side == "indexed" {
+	if strings.HasSuffix(side, "indexed") {
 		if follows {
 			options = append(options, follow(routesv1fold.RouteDesc))
 		}

@@ -30,6 +30,8 @@ const (
 	Stats = "stats"
 	// Write writes 1,000 rows, and reads each back before the next.
 	Write = "write"
+	// Read reads the rows of Tenant that have the Domain of a number below the one that follows, Reads times in all.
+	Read = "read"
 )
 
 // The programs read and write rows of Tenant. The row of LastDomain is the last of a first load.
@@ -38,6 +40,12 @@ const (
 	Tenant     = "t"
 	LastDomain = "last"
 )
+
+// Reads is the number of reads in one Read.
+const Reads = 200_000
+
+// Domain returns the domain of a numbered row.
+func Domain(i int) string { return "shop" + strconv.Itoa(i) }
 
 // Routes is a local copy of the routes.
 type Routes interface {
@@ -71,6 +79,11 @@ func Obey(nc *nats.Conn, routes Routes, progress *Progress) {
 				domain := fmt.Sprint("own", i)
 				routes.Put(domain, "10.0.0.1:80")
 				read(domain)
+			}
+		case Read:
+			rows := rig.Must(strconv.Atoi(argument))
+			for i := range Reads {
+				read(Domain(i * 7919 % rows))
 			}
 		default:
 			rig.Fatalf("unknown command %q", command)

@@ -278,7 +278,8 @@ func (r *reach) unanimity() bucket.Unanimity {
 // From here an election looks the same, and a move would lose the replies of the writes that have waited for it. So the
 // silence must outlast one. stalled is how long the caller's request has waited since the last call.
 func (a api) tryAnotherServer(ctx context.Context, stream string, stalled time.Duration) {
-	if !a.reach.outlastsElection(stalled) || !a.nc.Opts.AllowReconnect || len(a.nc.Servers()) <= 1 {
+	isDue := a.reach.outlastsElection(stalled) || bucket.IsShortLived(ctx) // a command's --timeout may end before that
+	if !isDue || !a.nc.Opts.AllowReconnect || len(a.nc.Servers()) <= 1 {
 		return
 	}
 	last, cancel := context.WithTimeout(ctx, stalled/8) // the election may have ended since the last request

@@ -142,7 +142,7 @@ release: ## Build fold and nova into dist, with SBOMs and checksums; VERSION=v0.
 
 .PHONY: race-short
 race-short: ## Run the tests in which readers, commits, hooks and Close overlap under the race detector (needs a C compiler)
-	FOLD_TEST_LONG= $(RACE) ./internal/row/resident ./internal/store/rowfile ./internal/fold/follower
+	FOLD_TEST_LONG= $(RACE) ./internal/row/resident ./internal/store/rowfile ./internal/store/blockmap ./internal/fold/follower
 	FOLD_TEST_LONG= $(RACE) -run 'Close|Reader|Concurrent|WholeBatches|FirstList|^TestWatch|Follow' \
 		./internal/proof/nodes ./runtime ./runtime/store/pebblestore
 

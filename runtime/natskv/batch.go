@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -144,7 +145,7 @@ func (b *Bucket) send(ctx, lookup context.Context, s *batchWrite) (kv.Version, e
 	var size int64
 	if s.lead() == 0 {
 		op := &s.batch.Ops[0]
-		size = messageSize(b.opHeader(op), op.Value)
+		size = jsclient.MessageSize(b.opHeader(op), op.Value)
 	}
 	c := b.newCall(s.name, "", size, true)
 	c.rest = uint64(s.lead() + len(s.batch.Ops) - 1)
@@ -258,19 +259,19 @@ func (b *Bucket) batchRefused(ctx context.Context, s *batchWrite, err error) (bu
 		}
 		return bucket.Lasting, err
 	}
-	switch apiCode(err) {
-	case codeWrongLastSeq:
+	switch jsclient.Code(err) {
+	case jsclient.CodeWrongLastSeq:
 		return bucket.Mismatch, err
-	case codeWrongLastSeqConstant, codeLastSeqNotReady:
+	case jsclient.CodeWrongLastSeqConstant, jsclient.CodeLastSeqNotReady:
 		if s.isConditional() {
 			return bucket.Busy, err
 		}
 		return bucket.Passing, err
-	case codeTooManyBatches, codeDuplicateInFlight:
+	case jsclient.CodeTooManyBatches, jsclient.CodeDuplicateInFlight:
 		return bucket.Passing, err
-	case codeDuplicateInBatch: // an earlier attempt is stored, and Bucket.complete finds its revision
+	case jsclient.CodeDuplicateInBatch: // an earlier attempt is stored, and Bucket.complete finds its revision
 		return bucket.Lasting, err
-	case codeBatchIncomplete:
+	case jsclient.CodeBatchIncomplete:
 		if !refused.begun { // 2.12 returns this code when too many batches are in flight
 			return bucket.Passing, err
 		}
@@ -279,15 +280,15 @@ func (b *Bucket) batchRefused(ctx context.Context, s *batchWrite, err error) (bu
 			return bucket.Passing, err
 		}
 		return bucket.Lasting, err
-	case codeBatchesOff:
+	case jsclient.CodeBatchesOff:
 		return bucket.Lasting, b.noBatches(s.name, err)
-	case codeBatchTooLarge:
+	case jsclient.CodeBatchTooLarge:
 		return bucket.Lasting, &kv.BatchSizeError{Ops: len(batch.Ops), Limit: int(statedNumber(err))}
-	case codeTTLDisabled, codeTTLInvalid:
+	case jsclient.CodeTTLDisabled, jsclient.CodeTTLInvalid:
 		return bucket.Lasting, b.blame(batch, err, func(op *kv.BatchOp) bool { return op.Put.TTL != 0 })
-	case codeBatchHeaderRefused:
+	case jsclient.CodeBatchHeaderRefused:
 		return bucket.Lasting, b.refusedBy2120(s.name)
-	case codeRollupRefused:
+	case jsclient.CodeRollupRefused:
 		if strings.Contains(err.Error(), "batch rollup sub invalid") { // it takes the key to be written twice, which Validate excludes
 			return bucket.Lasting, b.refusedBy2120(s.name)
 		}
@@ -300,7 +301,7 @@ func (b *Bucket) batchRefused(ctx context.Context, s *batchWrite, err error) (bu
 	if refused.index >= 0 && refused.index < len(batch.Ops) {
 		size = int64(len(batch.Ops[refused.index].Value))
 	}
-	err = fmt.Errorf("nothing stored: %w", asBucketError(b.name, b.withLimit(refused.err, size)))
+	err = fmt.Errorf("nothing stored: %w", jsclient.AsBucketError(b.name, b.withLimit(refused.err, size)))
 	if refused.index >= 0 && refused.index < len(batch.Ops)-1 {
 		return bucket.Lasting, &kv.BatchError{Index: refused.index, Key: batch.Ops[refused.index].Key, Err: err}
 	}
@@ -309,9 +310,9 @@ func (b *Bucket) batchRefused(ctx context.Context, s *batchWrite, err error) (bu
 	case refused.index < 0 || !refused.begun:
 	case isOutOfStorage(refused.err) && b.mayHaveSplit(ctx, s, refused.err):
 		return bucket.Lasting, outcomeUnknown(batch.Ops,
-			fmt.Errorf("%w: %w", bucket.ErrPartOfBatch, asBucketError(b.name, refused.err)))
-	case apiCode(refused.err) == codeInsufficient || isStoreFailure(refused.err): // the server can complete the batch after a restart
-		return bucket.Lasting, outcomeUnknown(batch.Ops, asBucketError(b.name, refused.err))
+			fmt.Errorf("%w: %w", bucket.ErrPartOfBatch, jsclient.AsBucketError(b.name, refused.err)))
+	case jsclient.Code(refused.err) == jsclient.CodeInsufficient || isStoreFailure(refused.err): // the server can complete the batch after a restart
+		return bucket.Lasting, outcomeUnknown(batch.Ops, jsclient.AsBucketError(b.name, refused.err))
 	}
 	return bucket.Lasting, err
 }
@@ -331,7 +332,7 @@ func (b *Bucket) blame(batch kv.Batch, err error, is func(*kv.BatchOp) bool) err
 			return &kv.BatchError{Index: i, Key: op.Key, Err: b.writeRefused("write batch", op.Key, err)}
 		}
 	}
-	return fmt.Errorf("nothing stored: %w", asBucketError(b.name, err))
+	return fmt.Errorf("nothing stored: %w", jsclient.AsBucketError(b.name, err))
 }
 
 // recheckBatch reads the current state and returns the failed precondition, or nil if the batch may be retried. It
@@ -386,7 +387,7 @@ func (b *Bucket) recheckMatch(ctx context.Context, want uint64) error {
 	if got == want {
 		return nil
 	}
-	if got < want && info.Config.Replicas > 1 && unanimousLeader(info) == "" && b.takesMarkers() {
+	if got < want && info.Config.Replicas > 1 && jsclient.UnanimousLeader(info) == "" && b.takesMarkers() {
 		_, err := b.mark(ctx, 0, nats.Header{headerExpectedLast: {strconv.FormatUint(got, 10)}})
 		if err != nil && b.takesMarkers() {
 			return nil

@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -55,7 +56,7 @@ func (o *batchAttempt) lookUp(ctx context.Context, lost error) (last uint64, _ e
 			return 0, lost
 		}
 	}
-	if o.b.api.reach.isReplicated() { // replicas store a whole batch or none of it
+	if o.b.api.Reach.IsReplicated() { // replicas store a whole batch or none of it
 		return 0, lost
 	}
 	if msg, err := o.lastOfKey(ctx, 0); err == nil && o.owns(msg, 0) && overwritten < msg.Seq {
@@ -67,7 +68,7 @@ func (o *batchAttempt) lookUp(ctx context.Context, lost error) (last uint64, _ e
 // maySkipMessages reports whether the bucket's server may acknowledge a batch of which it has left out a message.
 func (b *Bucket) maySkipMessages() bool {
 	c := &b.settings.Load().Config
-	return c.Replicas <= 1 && levelOfVersion(c.Metadata[metaVersion]) < levelConsumerLimit // that is the level of 2.15
+	return c.Replicas <= 1 && jsclient.LevelOfVersion(c.Metadata[jsclient.MetaVersion]) < jsclient.LevelConsumerLimit // that is the level of 2.15
 }
 
 // mayHaveSplit reports whether a part of a batch may be stored, after a storage limit has refused its last message.
@@ -86,13 +87,13 @@ func (b *Bucket) mayHaveSplit(ctx context.Context, s *batchWrite, refusal error)
 		return true
 	}
 	// The only operation is refused. But if its fence check ends the stream, a server's restart completes the batch.
-	check, _, err := b.read(ctx, msgGetRequest{LastFor: b.prefix + kv.CheckKey(s.check.key)})
+	check, _, err := b.read(ctx, jsclient.MsgGetRequest{LastFor: b.prefix + kv.CheckKey(s.check.key)})
 	return err != nil || check.Seq >= after.State.LastSeq && bytes.Contains(check.Header, []byte(headerBatchID))
 }
 
 // splitsBatches reports whether a stream checks the storage limit of refusal only while it stores a batch.
 func splitsBatches(c *jetstream.StreamConfig, refusal error) bool {
-	checkedFirst := apiCode(refusal) == codeAccountFull && checksAccountFirst(c.Metadata[metaVersion])
+	checkedFirst := jsclient.Code(refusal) == jsclient.CodeAccountFull && jsclient.ChecksAccountFirst(c.Metadata[jsclient.MetaVersion])
 	return c.Replicas <= 1 && !checkedFirst
 }
 
@@ -119,13 +120,13 @@ func (o *batchAttempt) checkNoneSkipped(ctx context.Context, from int, last uint
 }
 
 // lastOfKey returns the last message of an operation's key, which is zero if there is none.
-func (o *batchAttempt) lastOfKey(ctx context.Context, index int) (storedMsg, error) {
-	msg, _, err := o.b.read(ctx, msgGetRequest{LastFor: o.b.prefix + o.ops[index].Key})
+func (o *batchAttempt) lastOfKey(ctx context.Context, index int) (jsclient.StoredMsg, error) {
+	msg, _, err := o.b.read(ctx, jsclient.MsgGetRequest{LastFor: o.b.prefix + o.ops[index].Key})
 	return msg, err
 }
 
 // owns reports whether msg is operation index of this batch.
-func (o *batchAttempt) owns(msg storedMsg, index int) bool {
-	h := msg.header()
+func (o *batchAttempt) owns(msg jsclient.StoredMsg, index int) bool {
+	h := msg.Headers()
 	return first(h, headerBatchID) == o.id && first(h, headerBatchSeq) == strconv.Itoa(index+1+o.lead)
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nuid"
 
 	"github.com/typedfold/fold/internal/nats/jsapi"
+	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
@@ -55,14 +56,14 @@ type batchAttempt struct {
 // publishBatch sends the batch once and returns the last operation's revision. An error response is returned as a
 // *refusedBatch. lookup bounds the reads that find out what was stored.
 func (b *Bucket) publishBatch(ctx, lookup context.Context, s *batchWrite) (last uint64, err error) {
-	o := &batchAttempt{b: b, id: nuid.Next(), ops: s.batch.Ops, lead: s.lead(), inbox: b.api.nc.NewInbox() + "."}
+	o := &batchAttempt{b: b, id: nuid.Next(), ops: s.batch.Ops, lead: s.lead(), inbox: b.api.Conn.NewInbox() + "."}
 	if err := o.build(s); err != nil {
 		return 0, err
 	}
 	if err := b.awaitSendable(ctx); err != nil {
-		return 0, fmt.Errorf("nothing stored: %w", asBucketError(b.name, err))
+		return 0, fmt.Errorf("nothing stored: %w", jsclient.AsBucketError(b.name, err))
 	}
-	ctx, stop := b.api.whileConnected(ctx)
+	ctx, stop := b.api.WhileConnected(ctx)
 	defer stop()
 	ctx, stop = b.whileLeading(ctx, s.call.repeatsUntil())
 	defer stop()
@@ -70,11 +71,11 @@ func (b *Bucket) publishBatch(ctx, lookup context.Context, s *batchWrite) (last 
 	for _, m := range o.msgs {
 		subjects = append(subjects, m.Subject)
 	}
-	ctx, stop = natsperm.Watch(ctx, b.api.nc, subjects...)
+	ctx, stop = natsperm.Watch(ctx, b.api.Conn, subjects...)
 	defer stop()
 	if len(o.msgs) > 2 {
 		o.replies = make(chan *nats.Msg, repliesPerMessage*len(o.msgs))
-		sub, err := b.api.nc.ChanSubscribe(o.inbox+"*", o.replies)
+		sub, err := b.api.Conn.ChanSubscribe(o.inbox+"*", o.replies)
 		if err != nil {
 			return 0, fmt.Errorf("nothing stored: subscribe: %w", err)
 		}
@@ -94,8 +95,8 @@ func (b *Bucket) publishBatch(ctx, lookup context.Context, s *batchWrite) (last 
 	if refused, ok := errors.AsType[*refusedBatch](err); ok {
 		refused.committed = true
 	}
-	if apiCode(err) == codeBatchIncomplete && errors.Is(b.api.nc.LastError(), nats.ErrPermissionViolation) {
-		_ = backoff.Sleep(ctx, resendEvery) // a denied message leaves a gap, and that refusal can overtake the denial
+	if jsclient.Code(err) == jsclient.CodeBatchIncomplete && errors.Is(b.api.Conn.LastError(), nats.ErrPermissionViolation) {
+		_ = backoff.Sleep(ctx, jsclient.ResendEvery) // a denied message leaves a gap, and that refusal can overtake the denial
 	}
 	if denied, ok := natsperm.Cause(ctx, err).(*PermissionError); ok && !denied.Subscribe {
 		return 0, fmt.Errorf("nothing stored: %w", denied)
@@ -105,7 +106,7 @@ func (b *Bucket) publishBatch(ctx, lookup context.Context, s *batchWrite) (last 
 		last, err = o.lookUp(lookup, err)
 	}
 	if err == nil {
-		b.api.reach.noteAck(last)
+		b.api.Reach.NoteAck(last)
 	}
 	if err == nil && b.maySkipMessages() {
 		err = o.checkNoneSkipped(lookup, s.padding, last)
@@ -115,12 +116,12 @@ func (b *Bucket) publishBatch(ctx, lookup context.Context, s *batchWrite) (last 
 
 // build creates all messages up front, so that nothing is sent if one is too large.
 func (o *batchAttempt) build(s *batchWrite) error {
-	limit := o.b.api.nc.MaxPayload()
+	limit := o.b.api.Conn.MaxPayload()
 	n := o.lead + len(o.ops)
 	carrier := s.carrier()
 	for number := 1; number <= n; number++ {
 		key, h, value := o.message(s, number, carrier)
-		if size := messageSize(h, value); size > limit {
+		if size := jsclient.MessageSize(h, value); size > limit {
 			return &kv.BatchError{Index: number - 1 - o.lead, Key: key, Err: o.b.withLimit(nats.ErrMaxPayload, size)}
 		}
 		o.msgs = append(o.msgs, &nats.Msg{Subject: o.b.putPrefix + key, Reply: o.inbox + strconv.Itoa(number), Header: h, Data: value})
@@ -179,7 +180,7 @@ func (b *Bucket) opHeader(op *kv.BatchOp) nats.Header {
 	if h == nil {
 		h = nats.Header{}
 	}
-	if author := b.cfg.Author; author != "" && b.hasRoomFor(messageSize(h, op.Value)+int64(len(author))) {
+	if author := b.cfg.Author; author != "" && b.hasRoomFor(jsclient.MessageSize(h, op.Value)+int64(len(author))) {
 		h[headerAuthor] = []string{author}
 	}
 	return h
@@ -191,18 +192,7 @@ func (b *Bucket) hasRoomFor(size int64) bool {
 	const batchRoom = 192
 	size += idRoom + batchRoom + int64(len(b.prefix))
 	limit := int64(b.settings.Load().Config.MaxMsgSize)
-	return (limit <= 0 || size <= limit) && size <= b.api.nc.MaxPayload()
-}
-
-// headerSize returns the encoded size of h.
-func headerSize(h nats.Header) int64 {
-	n := len("NATS/1.0\r\n") + len("\r\n")
-	for name, values := range h {
-		for _, v := range values {
-			n += len(name) + len(": ") + len(v) + len("\r\n")
-		}
-	}
-	return int64(n)
+	return (limit <= 0 || size <= limit) && size <= b.api.Conn.MaxPayload()
 }
 
 // begin sends all but the last message, which commits the batch. It waits until the first is accepted as part of a
@@ -229,7 +219,7 @@ func (o *batchAttempt) begin(ctx context.Context) error {
 func (o *batchAttempt) request(ctx context.Context, number int) (seq uint64, sent bool, err error) {
 	msg := o.msgs[number-1]
 	if o.replies != nil {
-		if err := o.send(ctx, msg); isSocketError(err) {
+		if err := o.send(ctx, msg); jsclient.IsSocketError(err) {
 			return 0, true, errors.Unwrap(err)
 		} else if err != nil {
 			return 0, false, err
@@ -240,7 +230,7 @@ func (o *batchAttempt) request(ctx context.Context, number int) (seq uint64, sen
 	if err := context.Cause(ctx); err != nil {
 		return 0, false, fmt.Errorf("nothing stored: %w", err)
 	}
-	switch reply, err := natsperm.Request(ctx, o.b.api.nc, msg); {
+	switch reply, err := natsperm.Request(ctx, o.b.api.Conn, msg); {
 	case err == nil:
 		seq, err = o.read(number, reply)
 		return seq, true, err
@@ -248,7 +238,7 @@ func (o *batchAttempt) request(ctx context.Context, number int) (seq uint64, sen
 		return 0, true, o.dropped(number)
 	case ctx.Err() != nil:
 		return 0, true, context.Cause(ctx)
-	case isNoAnswer(err):
+	case jsclient.IsNoAnswer(err):
 		return 0, true, err
 	default:
 		return 0, false, fmt.Errorf("nothing stored: %w", err)
@@ -264,7 +254,7 @@ func (o *batchAttempt) dropped(number int) error {
 func (o *batchAttempt) send(ctx context.Context, m *nats.Msg) error {
 	err := context.Cause(ctx)
 	if err == nil {
-		err = o.b.api.nc.PublishMsg(m)
+		err = o.b.api.Conn.PublishMsg(m)
 	}
 	if err != nil {
 		return fmt.Errorf("nothing stored: %w", err)
@@ -329,7 +319,7 @@ func (o *batchAttempt) read(number int, msg *nats.Msg) (uint64, error) {
 		Count int       `json:"count"`
 	}
 	if err := json.Unmarshal(msg.Data, &ack); err != nil {
-		return 0, fmt.Errorf("%w: %w", errUnparsable, err)
+		return 0, fmt.Errorf("%w: %w", jsclient.ErrUnparsable, err)
 	}
 	switch {
 	case ack.Error != nil:

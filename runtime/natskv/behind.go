@@ -9,6 +9,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/fold/settle"
+	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -78,7 +79,7 @@ func (b *Bucket) checkBehind(ctx context.Context, req kv.OpenRequest, info *jets
 	for _, s := range req.Known.Samples {
 		found, err := b.find(ctx, s, info.State)
 		if err != nil {
-			return asBucketError(b.name, err)
+			return jsclient.AsBucketError(b.name, err)
 		}
 		seen.Differs = seen.Differs || found == protocol.SampleDiffers
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/fold/bulk"
+	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -26,7 +27,7 @@ func (l bulkLog) Origin(ctx context.Context) (kv.Bucket, error) { return l.b.wri
 
 func (l bulkLog) MaxBatch() int { return l.b.cfg.MaxBatch }
 
-func (l bulkLog) MayHaveTwoLeaders() bool { return l.b.api.reach.mayHaveTwoLeaders() }
+func (l bulkLog) MayHaveTwoLeaders() bool { return l.b.api.Reach.MayHaveTwoLeaders() }
 
 func (l bulkLog) IsDisconnect(err error) bool { return errors.Is(err, nats.ErrDisconnected) }
 
@@ -43,20 +44,20 @@ func (l bulkLog) Pipeline(ctx context.Context, ops []kv.BatchOp) ([]bulk.Answer,
 		return nil, err
 	}
 	caller := ctx
-	p := pipeline{b: b, ops: ops, inbox: b.api.nc.NewInbox() + ".", answers: make([]bulk.Answer, len(ops))}
+	p := pipeline{b: b, ops: ops, inbox: b.api.Conn.NewInbox() + ".", answers: make([]bulk.Answer, len(ops))}
 	p.calls, p.next = make([]*call, len(ops)), make([]bucket.Action, len(ops))
 	subjects := make([]string, len(ops), len(ops)+1)
 	for i := range ops {
 		subjects[i] = b.putPrefix + ops[i].Key
 	}
-	ctx, stop := b.api.whileConnected(ctx)
+	ctx, stop := b.api.WhileConnected(ctx)
 	defer stop()
 	ctx, stop = b.whileLeading(ctx, time.Time{})
 	defer stop()
-	ctx, stop = natsperm.Watch(ctx, b.api.nc, append(subjects, p.inbox+"*")...)
+	ctx, stop = natsperm.Watch(ctx, b.api.Conn, append(subjects, p.inbox+"*")...)
 	defer stop()
 	replies := make(chan *nats.Msg, len(ops))
-	sub, err := b.api.nc.ChanSubscribe(p.inbox+"*", replies)
+	sub, err := b.api.Conn.ChanSubscribe(p.inbox+"*", replies)
 	if err != nil {
 		return nil, fmt.Errorf("subscribe: %w", err)
 	}
@@ -68,7 +69,7 @@ func (l bulkLog) Pipeline(ctx context.Context, ops []kv.BatchOp) ([]bulk.Answer,
 	err = p.receive(ctx, replies, b.cfg.Timeout)
 	denied, _ := errors.AsType[*PermissionError](err)
 	if denied != nil { // the other keys may be allowed
-		_ = p.receive(context.WithoutCancel(ctx), replies, noLeaderPause)
+		_ = p.receive(context.WithoutCancel(ctx), replies, jsclient.NoLeaderPause)
 	}
 	for i := range p.answers {
 		switch a := &p.answers[i]; {
@@ -159,11 +160,11 @@ func (p *pipeline) publish(ctx context.Context, i int, subject string) error {
 	h := p.b.opHeader(op)
 	fenceCheck{}.set(p.b, h, op.At.Seq())
 	// A large import would fill the servers' memory with IDs, so they keep them only while a refusal needs one.
-	c := p.b.newCall("write", op.Key, messageSize(h, op.Value), p.b.api.reach.mayHaveTwoLeaders())
+	c := p.b.newCall("write", op.Key, jsclient.MessageSize(h, op.Value), p.b.api.Reach.MayHaveTwoLeaders())
 	c.write.OwnKey, p.calls[i] = true, c
 	c.step(nil)
 	h = c.identify(h)
-	switch err := p.b.api.nc.PublishMsg(&nats.Msg{Subject: subject, Reply: p.inbox + strconv.Itoa(i), Header: h, Data: op.Value}); {
+	switch err := p.b.api.Conn.PublishMsg(&nats.Msg{Subject: subject, Reply: p.inbox + strconv.Itoa(i), Header: h, Data: op.Value}); {
 	case err == nil:
 		return nil
 	case errors.Is(err, nats.ErrMaxPayload):
@@ -214,7 +215,7 @@ func (p *pipeline) record(msg *nats.Msg) {
 		p.calls[i].failure, p.calls[i].refusal = a.Err, ack.Error
 		p.next[i] = p.calls[i].step(refusalOf(ack.Error, fenceCheck{}, op.At.Seq()))
 	case err != nil || ack.Seq == 0:
-		a.Err = &OutcomeUnknownError{Op: "write", Key: op.Key, Err: errUnparsable}
+		a.Err = &OutcomeUnknownError{Op: "write", Key: op.Key, Err: jsclient.ErrUnparsable}
 	default:
 		a.Revision = ack.Seq
 	}
@@ -225,5 +226,5 @@ func (p *pipeline) refused(op *kv.BatchOp, err error) error {
 	if isMismatch(err) || leaderless(err) || isOverloaded(err) {
 		return &kv.NotWrittenError{Op: "write", Key: op.Key, Attempts: 1, Err: err}
 	}
-	return p.b.writeRefused("write", op.Key, p.b.withLimit(err, messageSize(p.b.opHeader(op), op.Value)))
+	return p.b.writeRefused("write", op.Key, p.b.withLimit(err, jsclient.MessageSize(p.b.opHeader(op), op.Value)))
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/typedfold/fold/internal/fold/bulk"
 	"github.com/typedfold/fold/internal/nats/jsapi"
+	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -34,7 +35,7 @@ func (l bulkLog) Check(ctx context.Context, ops []kv.BatchOp, atomic bool) error
 	for i := range ops {
 		err := b.checkWrite(ctx, ops[i].Key, ops[i].Put)
 		if err == nil {
-			err = b.checkSize(messageSize(header(i), ops[i].Value), int64(info.Config.MaxMsgSize))
+			err = b.checkSize(jsclient.MessageSize(header(i), ops[i].Value), int64(info.Config.MaxMsgSize))
 		}
 		if err != nil {
 			return &kv.BatchError{Index: i, Key: ops[i].Key, Err: err}
@@ -54,8 +55,8 @@ func (l bulkLog) Room(ctx context.Context, prefix string) (bulk.Room, error) {
 	}
 	info, err := b.readSettings(ctx)
 	// The answer has up to 100,000 keys, and is smaller than their messages. Keys that it lacks count as not full.
-	if err == nil && info.Config.MaxMsgsPerSubject > 1 && (jsapi.Local(b.api.nc, info) || b.isSmall(info.State.Bytes)) {
-		info, err = b.api.streamInfoWith(ctx, b.stream, map[string]string{"subjects_filter": b.prefix + prefix + ">"})
+	if err == nil && info.Config.MaxMsgsPerSubject > 1 && (jsapi.Local(b.api.Conn, info) || b.isSmall(info.State.Bytes)) {
+		info, err = b.api.StreamInfoWith(ctx, b.stream, map[string]string{"subjects_filter": b.prefix + prefix + ">"})
 	}
 	if err != nil {
 		return bulk.Room{}, err
@@ -77,7 +78,7 @@ func (l bulkLog) Room(ctx context.Context, prefix string) (bulk.Room, error) {
 }
 
 func (l bulkLog) IsAccountFull(err error) bool {
-	return apiCode(err) == codeAccountFull && !errors.Is(err, kv.ErrOutcomeUnknown)
+	return jsclient.Code(err) == jsclient.CodeAccountFull && !errors.Is(err, kv.ErrOutcomeUnknown)
 }
 
 func (l bulkLog) AccountRoom(ctx context.Context) (int64, error) {
@@ -88,7 +89,7 @@ func (l bulkLog) AccountRoom(ctx context.Context) (int64, error) {
 		return 0, err
 	}
 	var account jetstream.AccountInfo
-	if err := b.api.request(ctx, "INFO", nil, &account); err != nil {
+	if err := b.api.Request(ctx, "INFO", nil, &account); err != nil {
 		return 0, err
 	}
 	return roomInAccount(&account, &b.settings.Load().Config), nil
@@ -141,7 +142,7 @@ func (b *Bucket) headersOf(ops []kv.BatchOp, atomic bool, fence uint64) func(i i
 // checkSize returns an error if a message exceeds the server's limit, or the bucket's if that is positive.
 func (b *Bucket) checkSize(size, bucketLimit int64) error {
 	switch {
-	case size > b.api.nc.MaxPayload():
+	case size > b.api.Conn.MaxPayload():
 		return b.withLimit(nats.ErrMaxPayload, size)
 	case bucketLimit > 0 && size > bucketLimit:
 		return &limitError{fmt.Errorf("message of %d bytes, the bucket's limit is %d", size, bucketLimit), b.hintValueSize(size)}

@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
-	"github.com/nats-io/nats.go/jetstream"
 	"github.com/nats-io/nuid"
 
 	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -67,8 +67,8 @@ func (b *Bucket) newCall(op, key string, size int64, deduplicate bool) *call {
 	switch {
 	case config.Replicas <= 1 || config.Mirror != nil:
 	case config.MaxMsgSize > 0 && size > int64(config.MaxMsgSize):
-	case !b.api.heartbeats && size > b.api.nc.MaxPayload():
-	case deduplicate && serverDeduplicates(config) && config.Duplicates > 0:
+	case !b.api.Heartbeats && size > b.api.Conn.MaxPayload():
+	case deduplicate && jsclient.ServerDeduplicates(config) && config.Duplicates > 0:
 		c.idHeader, c.id, c.write.Window = headerMsgID, nuid.Next(), config.Duplicates
 	default:
 		c.idHeader, c.id = headerCallID, nuid.Next()
@@ -79,12 +79,12 @@ func (b *Bucket) newCall(op, key string, size int64, deduplicate bool) *call {
 // guard lets a call with a condition repeat an attempt whose reply is lost, if its ID can settle that. Heartbeats have
 // their own way, in urgent.go.
 func (c *call) guard(b *Bucket, ops ...kv.BatchOp) {
-	if c.write.Window == 0 || b.api.heartbeats {
+	if c.write.Window == 0 || b.api.Heartbeats {
 		return
 	}
 	b.mutators.AwaitLostReplies()
 	s := b.settings.Load()
-	c.created, c.write.After = s.Created, b.api.reach.stored.Load()
+	c.created, c.write.After = s.Created, b.api.Reach.Stored.Load()
 	if c.write.Begins != 0 {
 		c.write.Guarded = c.write.Window
 	}
@@ -117,7 +117,7 @@ func (c *call) checkRepeat() error {
 
 // prepareRepeat waits until an attempt may follow a lost one, and returns the context for that attempt.
 func (c *call) prepareRepeat(ctx context.Context, b *Bucket) (context.Context, error) {
-	if err := backoff.Sleep(ctx, backoff.Shorten(backoff.Double(writeWaitFirst, c.sent, resendEvery))); err != nil {
+	if err := backoff.Sleep(ctx, backoff.Shorten(backoff.Double(writeWaitFirst, c.sent, jsclient.ResendEvery))); err != nil {
 		return ctx, err
 	}
 	c.sent++
@@ -126,16 +126,10 @@ func (c *call) prepareRepeat(ctx context.Context, b *Bucket) (context.Context, e
 	}
 	s := b.settings.Load()
 	isSameLog := s.Created.Equal(c.created) && s.State.LastSeq >= c.write.After
-	if !isSameLog || !serverDeduplicates(&s.Config) {
+	if !isSameLog || !jsclient.ServerDeduplicates(&s.Config) {
 		return ctx, errLeaderChanged
 	}
 	return b.renewFenceRead(ctx)
-}
-
-// serverDeduplicates reports whether retries may share a headerMsgID. Before 2.12.1, nats-server keeps the ID of a
-// message that it refuses, or rejects an ID in a batch.
-func serverDeduplicates(c *jetstream.StreamConfig) bool {
-	return versionAtLeast(c.Metadata[metaVersion], 2, 12, 1)
 }
 
 // identify returns h with the call's ID. It modifies h unless that is nil.
@@ -201,7 +195,7 @@ func (b *Bucket) complete(ctx context.Context, c *call, w attempter, next bucket
 // checksMayBeLate reports whether the checks of a refusal may outlast the caller's context. One replica needs none, and
 // the deadline of a heartbeat is part of a guarantee.
 func (b *Bucket) checksMayBeLate() bool {
-	return b.settings.Load().Config.Replicas > 1 && !b.api.heartbeats
+	return b.settings.Load().Config.Replicas > 1 && !b.api.Heartbeats
 }
 
 // outlast returns a context that ends some time after ctx, for the same reason.
@@ -259,11 +253,11 @@ func (c *call) recheck(ctx context.Context, w attempter, forProof bool) bucket.R
 
 // readRevision finds out whose message is at a revision.
 func (b *Bucket) readRevision(ctx context.Context, c *call, revision uint64) (bucket.Result, error) {
-	msg, found, err := b.readMessage(ctx, msgGetRequest{Seq: revision})
+	msg, found, err := b.readMessage(ctx, jsclient.MsgGetRequest{Seq: revision})
 	if err != nil {
 		return bucket.Unanswered{}, err
 	}
-	own := c.owns(msg.header())
+	own := c.owns(msg.Headers())
 	return bucket.RevisionRead{Own: own, Other: found && !own}, nil
 }
 
@@ -278,7 +272,7 @@ func (b *Bucket) readLeader(ctx context.Context, during bucket.Span, marker uint
 	if err != nil {
 		return bucket.Unanswered{}, err
 	}
-	return bucket.InfoRead{SoleLeader: sole, HasTenure: b.api.reach.tenure().MayCover(during)}, nil
+	return bucket.InfoRead{SoleLeader: sole, HasTenure: b.api.Reach.Tenure().MayCover(during)}, nil
 }
 
 // cancel sends a marker, which may have the call's ID. earlier is the number of those that the call has sent.
@@ -303,7 +297,7 @@ func (b *Bucket) cancel(ctx context.Context, c *call, earlier int, withID bool) 
 		if err != nil {
 			return bucket.Unanswered{}, err
 		}
-		if !serverDeduplicates(&info.Config) {
+		if !jsclient.ServerDeduplicates(&info.Config) {
 			return bucket.Marked{}, nil
 		}
 	}
@@ -356,21 +350,21 @@ func refusalOf(err error, check fenceCheck, expect ...uint64) bucket.Refused {
 
 // dependsOnLeader reports whether err is a refusal that another leader with the same settings may not give.
 func dependsOnLeader(err error) bool {
-	switch apiCode(err) {
-	case codeMessageTooLarge, codeTTLInvalid, codeTTLDisabled, codeRollupRefused, codeBatchesOff, codeBatchTooLarge,
-		codeBatchHeaderRefused, codeSealed:
+	switch jsclient.Code(err) {
+	case jsclient.CodeMessageTooLarge, jsclient.CodeTTLInvalid, jsclient.CodeTTLDisabled, jsclient.CodeRollupRefused, jsclient.CodeBatchesOff, jsclient.CodeBatchTooLarge,
+		jsclient.CodeBatchHeaderRefused, jsclient.CodeSealed:
 		return false
 	}
 	return errors.As(err, new(*APIError))
 }
 
 func isDuplicate(err error) bool {
-	return apiCode(err) == codeDuplicateInFlight || apiCode(err) == codeDuplicateInBatch
+	return jsclient.Code(err) == jsclient.CodeDuplicateInFlight || jsclient.Code(err) == jsclient.CodeDuplicateInBatch
 }
 
 // namedRevision returns the revision in the text of a wrong-sequence error, or 0.
 func namedRevision(err error) uint64 {
-	if apiCode(err) != codeWrongLastSeq {
+	if jsclient.Code(err) != jsclient.CodeWrongLastSeq {
 		return 0
 	}
 	return statedNumber(err)

@@ -2,12 +2,12 @@ package natskv
 
 import (
 	"fmt"
-	"regexp"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/internal/nats/pullbudget"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -118,8 +118,6 @@ type WatchConfig struct {
 	InactiveThreshold time.Duration
 }
 
-var bucketName = regexp.MustCompile(`^[a-zA-Z0-9_-]+$`)
-
 func (c BucketConfig) withDefaults() BucketConfig {
 	c.History = max(c.History, 1)
 	c.Replicas = max(c.Replicas, 1)
@@ -197,9 +195,9 @@ func (c BucketConfig) Validate() error {
 // it.
 func (c BucketConfig) streamConfig(name string) jetstream.StreamConfig {
 	s := jetstream.StreamConfig{
-		Name:                   streamPrefix + name,
+		Name:                   jsclient.StreamPrefix + name,
 		Description:            c.Description,
-		Subjects:               []string{subjectPrefix + name + ".>"},
+		Subjects:               []string{jsclient.SubjectPrefix + name + ".>"},
 		Retention:              jetstream.LimitsPolicy,
 		MaxMsgsPerSubject:      int64(c.History),
 		MaxAge:                 c.MaxAge,

@@ -14,6 +14,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/nats/jsapi"
+	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/internal/nats/natsdial"
 	"github.com/typedfold/fold/internal/sys/backoff"
 )
@@ -353,7 +354,7 @@ func (c *Conn) Capabilities(ctx context.Context) (Capabilities, error) {
 	if s == nil {
 		return Capabilities{}, fmt.Errorf("capabilities: %w", ErrNotConnected)
 	}
-	level := newAPI(s.js, 30*time.Second).serverLevel(ctx)
+	level := jsclient.New(s.js, 30*time.Second).ServerLevel(ctx)
 	if err := ctx.Err(); err != nil {
 		return Capabilities{}, fmt.Errorf("capabilities: %w", err)
 	}
@@ -363,8 +364,8 @@ func (c *Conn) Capabilities(ctx context.Context) (Capabilities, error) {
 		PrefixWatch:    true,
 		Purge:          true,
 		CompareAndSet:  true,
-		MessageTTL:     level >= levelMessageTTL,
-		AtomicPublish:  level >= levelAtomicPublish,
+		MessageTTL:     level >= jsclient.LevelMessageTTL,
+		AtomicPublish:  level >= jsclient.LevelAtomicPublish,
 		MaxMessageSize: s.nc.MaxPayload(),
 	}, nil
 }

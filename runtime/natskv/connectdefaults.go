@@ -8,6 +8,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/internal/nats/natsdial"
 	"github.com/typedfold/fold/internal/natsperm"
 )
@@ -73,7 +74,7 @@ func (h ConnectHooks) install(n *nats.Options) error {
 	}
 	n.AsyncErrorCB = func(nc *nats.Conn, sub *nats.Subscription, err error) {
 		if natsperm.DeniesReplies(nc, err) { // only a reconnect subscribes again, and the permission may be back by then
-			time.AfterFunc(resendEvery, func() { _ = nc.ForceReconnect() }) // fails only on a closed connection
+			time.AfterFunc(jsclient.ResendEvery, func() { _ = nc.ForceReconnect() }) // fails only on a closed connection
 		}
 		if h.Error != nil {
 			h.Error(err)

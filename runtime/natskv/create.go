@@ -13,19 +13,10 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/nats/jsapi"
+	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 )
-
-// Minimum JetStream API levels of the optional features.
-const (
-	levelMessageTTL    = 1 // 2.11
-	levelAtomicPublish = 2 // 2.12
-	levelConsumerLimit = 5 // 2.15, which limits a stream to 1,000 consumers unless it names a limit
-)
-
-// maxConsumers is the limit that a new bucket names, where the server has a lower default.
-const maxConsumers = 100_000
 
 // create creates the bucket, or finds one that was created concurrently. It relies on a lookup afterwards rather than
 // on the create response.
@@ -35,25 +26,25 @@ func (b *Bucket) create(ctx context.Context) (*jetstream.StreamInfo, error) {
 		return nil, err
 	}
 	// Some providers reply late or in another format. Send the request once more, and let the lookup decide.
-	err := b.api.request(ctx, "STREAM.CREATE."+b.stream, cfg, new(jetstream.StreamInfo))
-	if apiCode(err) == codeConsumerLimit { // the account has a lower limit, which replaces the server's default too
+	err := b.api.Request(ctx, "STREAM.CREATE."+b.stream, cfg, new(jetstream.StreamInfo))
+	if jsclient.Code(err) == jsclient.CodeConsumerLimit { // the account has a lower limit, which replaces the server's default too
 		cfg.MaxConsumers = -1
-		err = b.api.request(ctx, "STREAM.CREATE."+b.stream, cfg, new(jetstream.StreamInfo))
+		err = b.api.Request(ctx, "STREAM.CREATE."+b.stream, cfg, new(jetstream.StreamInfo))
 	}
-	if ctx.Err() == nil && (errors.Is(err, errUnparsable) || isNoAnswer(err)) {
-		err = b.api.request(ctx, "STREAM.CREATE."+b.stream, cfg, nil)
+	if ctx.Err() == nil && (errors.Is(err, jsclient.ErrUnparsable) || jsclient.IsNoAnswer(err)) {
+		err = b.api.Request(ctx, "STREAM.CREATE."+b.stream, cfg, nil)
 	}
 	created := err == nil
-	if errors.Is(err, errUnparsable) {
+	if errors.Is(err, jsclient.ErrUnparsable) {
 		err = nil
 	}
 	if err != nil && !isAlreadyThere(err) {
 		return nil, b.createRefused(err)
 	}
-	info, lookup := b.api.streamInfo(ctx, b.stream)
+	info, lookup := b.api.StreamInfo(ctx, b.stream)
 	// In a cluster, a server that has not applied the creation yet can answer the lookup.
-	for until := time.Now().Add(leaderWait); created && apiCode(lookup) == codeStreamNotFound && time.Now().Before(until) && backoff.Sleep(ctx, noLeaderPause) == nil; {
-		info, lookup = b.api.streamInfo(ctx, b.stream)
+	for until := time.Now().Add(jsclient.LeaderWait); created && jsclient.Code(lookup) == jsclient.CodeStreamNotFound && time.Now().Before(until) && backoff.Sleep(ctx, jsclient.NoLeaderPause) == nil; {
+		info, lookup = b.api.StreamInfo(ctx, b.stream)
 	}
 	if lookup != nil && err != nil {
 		return nil, errors.Join(b.createRefused(err), lookup)
@@ -64,30 +55,30 @@ func (b *Bucket) create(ctx context.Context) (*jetstream.StreamInfo, error) {
 	return info, lookup
 }
 
-// awaitReplicas gives the replicas of a new bucket up to leaderWait to join it. A majority is enough to create a bucket,
+// awaitReplicas gives the replicas of a new bucket up to jsclient.LeaderWait to join it. A majority is enough to create a bucket,
 // but the clients of a server that is still rejoining its cluster would not find it.
 func (b *Bucket) awaitReplicas(ctx context.Context, info *jetstream.StreamInfo) {
-	ctx, cancel := context.WithTimeout(ctx, leaderWait)
+	ctx, cancel := context.WithTimeout(ctx, jsclient.LeaderWait)
 	defer cancel()
 	missing := func(r *jetstream.PeerInfo) bool { return r.Offline || !r.Current }
 	for info != nil && info.Cluster != nil && slices.ContainsFunc(info.Cluster.Replicas, missing) && backoff.Sleep(ctx, 50*time.Millisecond) == nil {
-		info, _ = b.api.streamInfo(ctx, b.stream) // the bucket exists either way
+		info, _ = b.api.StreamInfo(ctx, b.stream) // the bucket exists either way
 	}
 }
 
 // applySwitches enables the features that the server supports, and fails if a required one is missing.
 func (b *Bucket) applySwitches(ctx context.Context, cfg *jetstream.StreamConfig) error {
-	level := b.api.serverLevel(ctx)
-	if (b.cfg.MessageTTL == Required || b.cfg.MarkerTTL != 0) && level < levelMessageTTL {
+	level := b.api.ServerLevel(ctx)
+	if (b.cfg.MessageTTL == Required || b.cfg.MarkerTTL != 0) && level < jsclient.LevelMessageTTL {
 		return &kv.UnsupportedError{Op: "create bucket", Setting: "MessageTTL", Detail: "the server has no per-message TTL; it needs nats-server 2.11"}
 	}
-	if (b.cfg.AtomicPublish == Required || b.cfg.TurnOnAtomicPublish) && level < levelAtomicPublish {
+	if (b.cfg.AtomicPublish == Required || b.cfg.TurnOnAtomicPublish) && level < jsclient.LevelAtomicPublish {
 		return &kv.UnsupportedError{Op: "create bucket", Setting: "AtomicPublish", Detail: "the server has no atomic publish; it needs nats-server 2.12"}
 	}
-	cfg.AllowMsgTTL = b.cfg.MessageTTL != Off && level >= levelMessageTTL
-	cfg.AllowAtomicPublish = b.cfg.AtomicPublish != Off && level >= levelAtomicPublish
-	if level >= levelConsumerLimit {
-		cfg.MaxConsumers = maxConsumers
+	cfg.AllowMsgTTL = b.cfg.MessageTTL != Off && level >= jsclient.LevelMessageTTL
+	cfg.AllowAtomicPublish = b.cfg.AtomicPublish != Off && level >= jsclient.LevelAtomicPublish
+	if level >= jsclient.LevelConsumerLimit {
+		cfg.MaxConsumers = jsclient.MaxConsumers
 	}
 	return nil
 }
@@ -99,12 +90,12 @@ func (b *Bucket) enableAtomicPublish(ctx context.Context, info *jetstream.Stream
 		return info, nil
 	}
 	// During an upgrade the meta leader may be newer than the bucket's leader, which would take the bucket offline.
-	level := min(b.api.serverLevel(ctx), levelOfVersion(jsapi.LeaderVersion(info)))
-	if level < levelAtomicPublish {
+	level := min(b.api.ServerLevel(ctx), jsclient.LevelOfVersion(jsapi.LeaderVersion(info)))
+	if level < jsclient.LevelAtomicPublish {
 		return nil, &kv.UnsupportedError{Op: "turn on atomic publish", Setting: "AtomicPublish", Detail: "the server has no atomic publish; it needs nats-server 2.12"}
 	}
 	if jsapi.EditChangesCreated(info) {
-		command := b.api.checkCommand(b.stream, "--fix", "--yes", "--batches")
+		command := b.api.CheckCommand(b.stream, "--fix", "--yes", "--batches")
 		return nil, &kv.UnsupportedError{
 			Op: "turn on atomic publish", Setting: "ServerVersion", Detail: jsapi.EditRisk,
 			Advice: "upgrade the server; or run " + command + ", and adopt-log --fleet after that restart",
@@ -113,29 +104,29 @@ func (b *Bucket) enableAtomicPublish(ctx context.Context, info *jetstream.Stream
 	var reply struct {
 		Config map[string]json.RawMessage `json:"config"`
 	}
-	err := b.api.request(ctx, "STREAM.INFO."+b.stream, nil, &reply)
+	err := b.api.Request(ctx, "STREAM.INFO."+b.stream, nil, &reply)
 	if err == nil && reply.Config == nil {
-		err = fmt.Errorf("%w: the stream's information has no configuration", errUnparsable)
+		err = fmt.Errorf("%w: the stream's information has no configuration", jsclient.ErrUnparsable)
 	}
 	if err == nil {
 		reply.Config["allow_atomic"] = json.RawMessage("true")
-		err = b.api.request(ctx, "STREAM.UPDATE."+b.stream, reply.Config, nil)
+		err = b.api.Request(ctx, "STREAM.UPDATE."+b.stream, reply.Config, nil)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("turn on atomic publish: %w", err)
 	}
-	return b.api.streamInfo(ctx, b.stream)
+	return b.api.StreamInfo(ctx, b.stream)
 }
 
 // isAlreadyThere reports whether the bucket may exist despite a create error: the name is in use with other settings,
 // or the account is at its stream limit.
 func isAlreadyThere(err error) bool {
 	e, ok := errors.AsType[*APIError](err)
-	return ok && (e.Code == codeStreamExists || e.ErrCode == codeStreamExists || strings.Contains(e.Description, "maximum number of streams"))
+	return ok && (e.Code == jsclient.CodeStreamExists || e.ErrCode == jsclient.CodeStreamExists || strings.Contains(e.Description, "maximum number of streams"))
 }
 
 func (b *Bucket) createRefused(err error) error {
-	if apiCode(err) == codeMaxBytesRequired {
+	if jsclient.Code(err) == jsclient.CodeMaxBytesRequired {
 		return b.unsupported("create bucket", "MaxBytes", "needs a size limit in this account: "+err.Error(), "set fold.BucketConfig.MaxBytes")
 	}
 	return fmt.Errorf("create: %w", err)
@@ -200,8 +191,8 @@ func (b *Bucket) createIfAbsent(ctx context.Context) error {
 	}
 	ctx, cancel := b.deadline(ctx)
 	defer cancel()
-	_, err := b.api.streamInfo(ctx, b.stream)
-	if apiCode(err) == codeStreamNotFound {
+	_, err := b.api.StreamInfo(ctx, b.stream)
+	if jsclient.Code(err) == jsclient.CodeStreamNotFound {
 		_, err = b.create(ctx)
 	}
 	return err

@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
@@ -41,7 +42,7 @@ var (
 // keyRead is a read of a key's last message.
 type keyRead struct {
 	key    string
-	msg    storedMsg // zero if there is none
+	msg    jsclient.StoredMsg // zero if there is none
 	during bucket.Span
 	// current is true once msg is taken to have been the last one at some moment since the read began. unproven is true
 	// if that rests only on a leader's contact with its majority just before the read.
@@ -50,18 +51,18 @@ type keyRead struct {
 
 func (b *Bucket) readKey(ctx context.Context, key string) (keyRead, error) {
 	began := time.Now()
-	msg, _, err := b.readMessage(ctx, msgGetRequest{LastFor: b.prefix + key})
+	msg, _, err := b.readMessage(ctx, jsclient.MsgGetRequest{LastFor: b.prefix + key})
 	return keyRead{key: key, msg: msg, during: bucket.Since(began)}, err
 }
 
 // readMessage reads a message for a write, so it tries again when the connection moves to another server.
-func (b *Bucket) readMessage(ctx context.Context, req msgGetRequest) (msg storedMsg, found bool, err error) {
+func (b *Bucket) readMessage(ctx context.Context, req jsclient.MsgGetRequest) (msg jsclient.StoredMsg, found bool, err error) {
 	msg, found, err = b.read(ctx, req)
 	for b.readAgain(ctx, err) {
 		msg, found, err = b.read(ctx, req)
 	}
 	if err != nil {
-		return msg, false, asBucketError(b.name, err)
+		return msg, false, jsclient.AsBucketError(b.name, err)
 	}
 	return msg, found, nil
 }
@@ -72,7 +73,7 @@ func (b *Bucket) ConfirmEntry(ctx context.Context, key string, read kv.Entry, du
 	ctx, cancel := b.deadline(ctx)
 	defer cancel()
 	origin, err := b.writeTarget(ctx)
-	now := keyRead{key: key, msg: storedMsg{Seq: read.Version.Seq()}, during: during}
+	now := keyRead{key: key, msg: jsclient.StoredMsg{Seq: read.Version.Seq()}, during: during}
 	isMirror := err == nil && origin.settings.Load().Config.Mirror != nil
 	// The origin's next heartbeat is up to a second away. Only an absent row, or this client's own write, is worth that.
 	if isMirror && (now.msg.Seq == 0 || read.IsTombstone() || origin.lacksOwnWrite(ctx)) {
@@ -101,11 +102,11 @@ func (b *Bucket) confirm(ctx context.Context, read keyRead) (_ keyRead, err erro
 	if read.current, err = b.hadSoleLeader(ctx, read.during); read.current || err != nil {
 		return read, err
 	}
-	if b.api.reach.tenure().MayCover(read.during) && b.takesMarkers() {
+	if b.api.Reach.Tenure().MayCover(read.during) && b.takesMarkers() {
 		if _, err := b.proofs.share(ctx, "", b.proveTenure); err != nil {
 			return read, err
 		}
-		if read.current = b.api.reach.tenure().Covers(read.during); read.current {
+		if read.current = b.api.Reach.Tenure().Covers(read.during); read.current {
 			return read, nil
 		}
 	}
@@ -132,7 +133,7 @@ func (b *Bucket) proveTenure(ctx context.Context) (keyRead, error) {
 func (b *Bucket) extendTenure(ctx context.Context, marker uint64, sent time.Time) error {
 	_, err := b.readSettings(ctx)
 	if err == nil {
-		b.api.reach.noteCommit(marker, sent)
+		b.api.Reach.NoteCommit(marker, sent)
 	}
 	return err
 }
@@ -151,7 +152,7 @@ func (b *Bucket) confirmKey(ctx context.Context, read keyRead) (_ keyRead, err e
 				return read, err
 			}
 		}
-		unanimous := b.api.reach.unanimity().Holds() // the next read then needs no marker
+		unanimous := b.api.Reach.Unanimity().Holds() // the next read then needs no marker
 		if !unanimous && b.provesKeys() {
 			if _, err := b.mark(ctx, attempt, b.expectation(read)); err == nil {
 				read.current = true
@@ -190,9 +191,9 @@ func (b *Bucket) confirmKey(ctx context.Context, read keyRead) (_ keyRead, err e
 
 // lacksKey reports whether a leader that is in contact with its majority has no message on the key.
 func (b *Bucket) lacksKey(ctx context.Context, key string) (bool, error) {
-	info, err := b.api.streamInfoWith(ctx, b.stream, map[string]string{"subjects_filter": b.prefix + key})
+	info, err := b.api.StreamInfoWith(ctx, b.stream, map[string]string{"subjects_filter": b.prefix + key})
 	if err != nil {
-		return false, asBucketError(b.name, err)
+		return false, jsclient.AsBucketError(b.name, err)
 	}
 	return len(info.State.Subjects) == 0, nil
 }
@@ -207,7 +208,7 @@ func (b *Bucket) expectation(read keyRead) nats.Header {
 
 // provesKeys reports whether a marker can expect the revision of another key, which needs nats-server 2.11.
 func (b *Bucket) provesKeys() bool {
-	return b.takesMarkers() && levelOfVersion(b.settings.Load().Config.Metadata[metaVersion]) >= levelMessageTTL
+	return b.takesMarkers() && jsclient.LevelOfVersion(b.settings.Load().Config.Metadata[jsclient.MetaVersion]) >= jsclient.LevelMessageTTL
 }
 
 // hadSoleLeader reports whether no deposed leader can have answered during a span. It reads the stream's info, unless
@@ -215,11 +216,11 @@ func (b *Bucket) provesKeys() bool {
 //
 // The info of a mirror whose origin can't be read says nothing about the origin's leader, so that one is trusted.
 func (b *Bucket) hadSoleLeader(ctx context.Context, during bucket.Span) (bool, error) {
-	unanimity, settings := b.api.reach.unanimity(), b.settings.Load()
+	unanimity, settings := b.api.Reach.Unanimity(), b.settings.Load()
 	if b.unreplicated() || settings.Config.Mirror != nil {
 		return true, nil
 	}
-	if unanimity.Covers(during) || b.api.reach.tenure().Covers(during) {
+	if unanimity.Covers(during) || b.api.Reach.Tenure().Covers(during) {
 		return true, nil
 	}
 	if settings.Config.Replicas > 1 && !unanimity.MayCover(during) && time.Since(settings.read) < silenceLife {
@@ -228,8 +229,8 @@ func (b *Bucket) hadSoleLeader(ctx context.Context, during bucket.Span) (bool, e
 	info, err := b.readSettings(ctx)
 	switch {
 	case err == nil:
-		return info.Config.Replicas <= 1 || b.api.reach.unanimity().Covers(during), nil
-	case b.settings.Load().Config.Replicas <= 1 && !b.api.reach.isReplicated(): // nothing says that it has gained any
+		return info.Config.Replicas <= 1 || b.api.Reach.Unanimity().Covers(during), nil
+	case b.settings.Load().Config.Replicas <= 1 && !b.api.Reach.IsReplicated(): // nothing says that it has gained any
 		return true, nil
 	}
 	return false, err
@@ -280,12 +281,12 @@ func (b *Bucket) storeProof(ctx context.Context) (uint64, error) {
 // mark sends a marker with further headers, once. It is a delete marker, so that other clients list no new key.
 // Each attempt waits longer for the reply, for a leader that is only slow.
 func (b *Bucket) mark(ctx context.Context, attempt int, further nats.Header) (pubAck, error) {
-	ctx, cancel := context.WithTimeout(ctx, resendEvery+time.Duration(attempt)*writeWaitMost)
+	ctx, cancel := context.WithTimeout(ctx, jsclient.ResendEvery+time.Duration(attempt)*writeWaitMost)
 	defer cancel()
 	_, h := deleteHeader(false)
 	maps.Copy(h, further)
 	key := kv.CheckKey(int(b.checks.Add(1) % protocol.FenceKeys))
-	ack, err := b.publish(ctx, "confirm leader", b.message(key, nil, h), nil, b.api.exchange)
+	ack, err := b.publish(ctx, "confirm leader", b.message(key, nil, h), nil, b.api.Exchange)
 	b.noteMarkerRefused(err)
 	return ack, err
 }
@@ -293,14 +294,14 @@ func (b *Bucket) mark(ctx context.Context, attempt int, further nats.Header) (pu
 // takesMarkers reports whether to send a marker. A side bucket gets none, since nodes count its keys.
 func (b *Bucket) takesMarkers() bool {
 	refused := b.markerRefused.Load()
-	isSide := b.api.heartbeats || side.Describes(b.settings.Load().Config.Description)
+	isSide := b.api.Heartbeats || side.Describes(b.settings.Load().Config.Description)
 	return !isSide && (refused == nil || time.Since(*refused) > settingsLife)
 }
 
 // noteMarkerRefused reports whether the error of a marker will last, as in a full bucket or without the permission.
 func (b *Bucket) noteMarkerRefused(err error) bool {
 	lasts := errors.Is(err, nats.ErrPermissionViolation) ||
-		apiCode(err) != 0 && !isMismatch(err) && !isDuplicate(err) && !leaderless(err) && !isOverloaded(err)
+		jsclient.Code(err) != 0 && !isMismatch(err) && !isDuplicate(err) && !leaderless(err) && !isOverloaded(err)
 	if lasts {
 		b.markerRefused.Store(new(time.Now()))
 	}
@@ -312,7 +313,7 @@ func (b *Bucket) writeCheck(
 	ctx context.Context, op string, value []byte, h nats.Header, fence uint64,
 ) (kv.Version, error) {
 	key := kv.CheckKey(int(b.checks.Load() % protocol.FenceKeys))
-	for wait := resendEvery; ; wait += writeWaitMost { // grows, for a leader that is only slow
+	for wait := jsclient.ResendEvery; ; wait += writeWaitMost { // grows, for a leader that is only slow
 		try, cancel := context.WithTimeout(ctx, wait)
 		marker := &singleWrite{b: b, value: value, header: h, decide: atAny, fence: fence, repeatable: true}
 		v, err := b.writeAs(try, &call{retries: retries{op: op, key: key}, began: time.Now()}, marker)

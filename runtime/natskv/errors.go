@@ -1,16 +1,12 @@
 package natskv
 
 import (
-	"context"
 	"errors"
 	"fmt"
-	"net"
-	"strings"
-
-	"github.com/nats-io/nats.go"
 
 	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/nats/jsapi"
+	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -49,58 +45,14 @@ func (e *OutcomeUnknownError) Hint() string {
 // To see denials, this package wraps the connection's error handler. The handler that was set is still called.
 type PermissionError = natsperm.Error
 
-// APIError is an error response from the JetStream API. Code is the HTTP-like status and ErrCode the JetStream error
-// code.
-type APIError struct {
-	Code        int    `json:"code"`
-	ErrCode     uint16 `json:"err_code"`
-	Description string `json:"description"`
-}
-
-func (e *APIError) Error() string {
-	return fmt.Sprintf("%s (%d, %d)", e.Description, e.Code, e.ErrCode)
-}
-
-// JetStream error codes that this package handles.
-const (
-	codeAccountFull          = 10002
-	codeStreamExists         = 10058
-	codeStreamNotFound       = 10059
-	codeConsumerNotFound     = 10014
-	codeConsumerLimit        = 10026
-	codeNoMessage            = 10037
-	codeWrongLastSeq         = 10071
-	codeLastSeqNotReady      = 10163
-	codeWrongLastSeqConstant = 10164
-	codeInsufficient         = 10023
-	codeMessageTooLarge      = 10054
-	codeStoreFailed          = 10077
-	codeRollupRefused        = 10111
-	codeMaxBytesRequired     = 10113
-	codeSealed               = 10109
-	codeDuplicateInFlight    = 10158
-	codeTTLInvalid           = 10165
-	codeTTLDisabled          = 10166
-	codeBatchesOff           = 10174
-	codeBatchIncomplete      = 10176
-	codeBatchHeaderRefused   = 10177
-	codeBatchTooLarge        = 10199
-	codeDuplicateInBatch     = 10201
-	codeTooManyBatches       = 10210
-)
-
-func apiCode(err error) uint16 {
-	var api *APIError
-	if errors.As(err, &api) {
-		return api.ErrCode
-	}
-	return 0
-}
+// APIError is an error response from the JetStream API. Code is the HTTP-like status, ErrCode the JetStream error
+// code, and Description the server's text.
+type APIError = jsclient.APIError
 
 // isMismatch reports whether a message was refused because a condition failed, or could not be checked yet.
 func isMismatch(err error) bool {
-	code := apiCode(err)
-	return code == codeWrongLastSeq || code == codeWrongLastSeqConstant || code == codeLastSeqNotReady
+	code := jsclient.Code(err)
+	return code == jsclient.CodeWrongLastSeq || code == jsclient.CodeWrongLastSeqConstant || code == jsclient.CodeLastSeqNotReady
 }
 
 // isOverloaded reports whether a message was refused because the stream's queue is full.
@@ -109,29 +61,6 @@ func isOverloaded(err error) bool {
 	api, ok := errors.AsType[*APIError](err)
 	return ok && api.Code == tooManyRequests
 }
-
-// asBucketError adds the bucket's name to err, and maps "stream not found" to kv.ErrBucketNotFound.
-func asBucketError(bucket string, err error) error {
-	if apiCode(err) == codeStreamNotFound {
-		return fmt.Errorf("bucket %q: %w", bucket, kv.ErrBucketNotFound)
-	}
-	if apiCode(err) == codeNoJetStream {
-		return fmt.Errorf("bucket %q: %w; if another account exports the bucket, set the API prefix", bucket, err)
-	}
-	return fmt.Errorf("bucket %q: %w", bucket, err)
-}
-
-// isNoAnswer reports whether the server may have processed the request despite err.
-func isNoAnswer(err error) bool {
-	if denied, ok := errors.AsType[*PermissionError](err); ok {
-		return denied.Subscribe // only the reply was denied
-	}
-	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) || errors.Is(err, nats.ErrTimeout) ||
-		errors.Is(err, nats.ErrConnectionClosed) || errors.Is(err, nats.ErrDisconnected) || isSocketError(err)
-}
-
-// isSocketError reports whether a write to the socket has failed. The socket may have taken the message.
-func isSocketError(err error) bool { return errors.As(err, new(*net.OpError)) }
 
 // lostError ends a watch that can be reopened. It matches kv.ErrWatchLost.
 type lostError struct {
@@ -155,16 +84,9 @@ func (e *lostError) Is(target error) bool {
 
 func (e *lostError) Unwrap() error { return e.err }
 
-// checkCommand returns a call of fold bucket check for a stream's bucket, in backquotes.
-func (a api) checkCommand(stream string, flags ...string) string {
-	words := append([]string{"fold bucket check", strings.TrimPrefix(stream, streamPrefix)}, flags...)
-	words = append(words, jsapi.Flags(a.prefix)...)
-	return "`" + strings.Join(words, " ") + "`"
-}
-
 // fixCommand returns the command that gives the bucket a setting, in backquotes.
 func (b *Bucket) fixCommand(flag string) string {
-	return b.api.checkCommand(b.stream, "--fix", flag) + b.createKeyValueWarning()
+	return b.api.CheckCommand(b.stream, "--fix", flag) + b.createKeyValueWarning()
 }
 
 // editWarning returns a clause for a hint that edits the bucket with another tool, which does not warn as fold does.

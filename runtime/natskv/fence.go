@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/internal/sys/jitter"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -184,11 +185,11 @@ func (b *Bucket) fenceLimitError(err error) error {
 		return err
 	}
 	no := &kv.UnsupportedError{Op: "fence", Detail: fmt.Sprintf("bucket %q has no room for the record's %d messages: %s", b.name, protocol.FenceKeys, api.Description)}
-	switch full := api.ErrCode == codeStoreFailed; {
-	case api.ErrCode == codeMessageTooLarge:
+	switch full := api.ErrCode == jsclient.CodeStoreFailed; {
+	case api.ErrCode == jsclient.CodeMessageTooLarge:
 		no.Setting, no.Advice = "MaxValueSize", "allow values of 1024 bytes or more: run "+b.fixCommand("--max-value-size 1024")
 	case full && strings.Contains(api.Description, "maximum bytes"):
-		no.Setting, no.Advice = "MaxBytes", fmt.Sprintf("delete rows and run `nats kv compact %s`, or raise the limit that %s shows, by adding --fix and a larger --max-bytes", b.name, b.api.checkCommand(b.stream))
+		no.Setting, no.Advice = "MaxBytes", fmt.Sprintf("delete rows and run `nats kv compact %s`, or raise the limit that %s shows, by adding --fix and a larger --max-bytes", b.name, b.api.CheckCommand(b.stream))
 	case full && strings.Contains(api.Description, "maximum messages"):
 		no.Setting, no.Advice = "MaxMsgs", fmt.Sprintf("delete rows and run `nats kv compact %s`, or remove the limit: `nats stream edit %s --max-msgs=-1`", b.name, b.stream)
 		no.Advice += b.editWarning()

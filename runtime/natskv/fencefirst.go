@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -50,7 +51,7 @@ func (b *Bucket) fenceToExpect(ctx context.Context, fence uint64) (uint64, error
 // Without a connection, the client would keep the message until it has one.
 func (b *Bucket) checkInTime(ctx context.Context) error {
 	read, ok := bucket.FenceReadOf(ctx)
-	if ok && !read.SlowLink && (read.Expired() || b.api.nc.IsReconnecting()) {
+	if ok && !read.SlowLink && (read.Expired() || b.api.Conn.IsReconnecting()) {
 		return bucket.ErrReadAgain
 	}
 	return nil
@@ -71,7 +72,7 @@ func (b *Bucket) renewFenceRead(ctx context.Context) (context.Context, error) {
 
 // storedFence is the stored fence record, and the state of the stream after it was read.
 type storedFence struct {
-	msg    storedMsg // zero if there is no record
+	msg    jsclient.StoredMsg // zero if there is no record
 	header nats.Header
 	info   *jetstream.StreamInfo
 }
@@ -82,11 +83,11 @@ func (b *Bucket) readStoredFence(ctx context.Context) (s storedFence, err error)
 	if err := b.ready(ctx); err != nil {
 		return s, err
 	}
-	s.msg, _, err = b.readMessage(ctx, msgGetRequest{LastFor: b.prefix + kv.FenceKey(0)})
+	s.msg, _, err = b.readMessage(ctx, jsclient.MsgGetRequest{LastFor: b.prefix + kv.FenceKey(0)})
 	if err != nil {
 		return s, err
 	}
-	s.header = s.msg.header() // without headers it counts as a first record
+	s.header = s.msg.Headers() // without headers it counts as a first record
 	s.info, err = b.readSettings(ctx)
 	return s, err
 }

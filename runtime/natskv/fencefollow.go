@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"strconv"
 
+	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -75,7 +76,7 @@ func (b *Bucket) writeAtTail(ctx context.Context, name string, op kv.BatchOp, fe
 		h := b.opHeader(&op)
 		h[headerExpectedSeq] = []string{strconv.FormatUint(expect, 10)}
 		seq, err := b.publishAtTail(ctx, name, b.message(op.Key, op.Value, h), fence)
-		missed = apiCode(err) == codeWrongLastSeq || apiCode(err) == codeWrongLastSeqConstant
+		missed = jsclient.Code(err) == jsclient.CodeWrongLastSeq || jsclient.Code(err) == jsclient.CodeWrongLastSeqConstant
 		switch {
 		case err == nil:
 			return kv.Revision(seq), false, nil
@@ -103,7 +104,7 @@ func (b *Bucket) proveAt(ctx context.Context, fence uint64) (kv.Version, error) 
 	v, err := b.writeCheck(ctx, "prove fence", proofValue, nil, fence)
 	var lost *OutcomeUnknownError
 	if errors.As(err, &lost) {
-		return v, fmt.Errorf("nothing stored: %w", asBucketError(b.name, lost.Err))
+		return v, fmt.Errorf("nothing stored: %w", jsclient.AsBucketError(b.name, lost.Err))
 	}
 	return v, err
 }

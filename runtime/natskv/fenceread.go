@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -74,7 +75,7 @@ func (b *Bucket) fenceEntry(ctx context.Context, i int) (e kv.Entry, found bool,
 	if err := b.ready(ctx); err != nil {
 		return e, false, err
 	}
-	msg, found, err := b.readMessage(ctx, msgGetRequest{LastFor: b.prefix + kv.FenceKey(i)})
+	msg, found, err := b.readMessage(ctx, jsclient.MsgGetRequest{LastFor: b.prefix + kv.FenceKey(i)})
 	if found {
 		e.Update, err = b.decodeStored(msg)
 	}

@@ -64,7 +64,7 @@ type place struct {
 // publishUnder is publish for a message that checks the record at revision fence by itself, unless fence is 0.
 func (b *Bucket) publishUnder(ctx context.Context, c *call, msg *nats.Msg, fence uint64) (uint64, error) {
 	if fence == 0 || fence == noRecord || b.settings.Load().Config.Replicas > 1 {
-		ack, err := b.publish(ctx, c.op, msg, c, b.api.exchange)
+		ack, err := b.publish(ctx, c.op, msg, c, b.api.Exchange)
 		return ack.Seq, err
 	}
 	return b.publishIn(ctx, c.op, msg, &place{fence: fence})
@@ -83,7 +83,7 @@ func (b *Bucket) publishAtTail(ctx context.Context, op string, msg *nats.Msg, fe
 
 func (b *Bucket) publishIn(ctx context.Context, op string, msg *nats.Msg, p *place) (uint64, error) {
 	ack, err := b.publish(ctx, op, msg, nil, func(ctx context.Context, msg *nats.Msg) (*nats.Msg, error) {
-		return b.api.exchangeWith(ctx, msg, func(ctx context.Context, msg *nats.Msg) (*nats.Msg, error) {
+		return b.api.ExchangeWith(ctx, msg, func(ctx context.Context, msg *nats.Msg) (*nats.Msg, error) {
 			return b.requestInOrder(ctx, msg, p)
 		})
 	})
@@ -102,7 +102,7 @@ func (b *Bucket) requestInOrder(ctx context.Context, msg *nats.Msg, p *place) (*
 	t.mu.Lock()
 	sending := &sendContext{Context: ctx, sent: sync.OnceFunc(t.mu.Unlock)}
 	defer sending.sent()
-	p.known, p.reconnects = t.known, b.api.reconnects()
+	p.known, p.reconnects = t.known, b.api.Reconnects()
 	if p.conditional {
 		if !t.covers(p) {
 			return nil, errTailUnknown
@@ -112,11 +112,11 @@ func (b *Bucket) requestInOrder(ctx context.Context, msg *nats.Msg, p *place) (*
 		t.puts++
 	}
 	if t.last != nil && t.last.conditional {
-		_ = b.api.nc.PublishMsg(b.filler(t.last.after)) // without it, later writes may miss and try again
+		_ = b.api.Conn.PublishMsg(b.filler(t.last.after)) // without it, later writes may miss and try again
 	}
 	p.after, p.puts = t.next, t.puts
 	t.next, t.last = t.next+1, p
-	return b.api.nc.RequestMsgWithContext(sending, msg)
+	return b.api.Conn.RequestMsgWithContext(sending, msg)
 }
 
 // filler returns a message for a check key that is stored only if the stream's last revision is still last.

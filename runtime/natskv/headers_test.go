@@ -7,6 +7,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -52,7 +53,7 @@ func FuzzStoredHeaders(f *testing.F) {
 	f.Fuzz(func(t *testing.T, block, data []byte) {
 		for _, puts := range []EmptyPut{EmptyPutIsValue, EmptyPutIsTombstone} {
 			b := &Bucket{prefix: "$KV.b.", cfg: BucketConfig{EmptyPut: puts}}
-			u, err := b.decodeStored(storedMsg{Subject: "$KV.b.k", Seq: 9, Header: block, Data: data, Time: at})
+			u, err := b.decodeStored(jsclient.StoredMsg{Subject: "$KV.b.k", Seq: 9, Header: block, Data: data, Time: at})
 			if err != nil {
 				return // refused, and so nothing was decided
 			}

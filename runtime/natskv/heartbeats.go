@@ -1,13 +1,16 @@
 package natskv
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"time"
 
 	"github.com/typedfold/fold/internal/fold/task"
+	"github.com/typedfold/fold/internal/nats/hedge"
 	"github.com/typedfold/fold/internal/nats/jsapi"
+	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/runtime/kv"
@@ -37,7 +40,7 @@ func (b *Bucket) Heartbeats(ctx context.Context, create bool) (kv.Bucket, error)
 	if err != nil {
 		return nil, err
 	}
-	beats.api.heartbeats = true
+	beats.api.Heartbeats = true
 	if err := beats.connected(ctx); err != nil {
 		return nil, err
 	}
@@ -106,7 +109,7 @@ func (h *heartbeats) beat(ctx context.Context, name string, op kv.BatchOp) (kv.V
 		hint := fmt.Sprintf("nodes with the role session make room, if they have the rights that "+
 			"`fold permissions --role session --bucket %[1]s` prints; "+
 			"to enlarge the bucket, run with the role owner: fold bucket check %[1]s --fix",
-			h.data+jsapi.FlagText(h.api.prefix))
+			h.data+jsapi.FlagText(h.api.Prefix))
 		return v, &fullError{limitError{err, hint}}
 	}
 	return v, err
@@ -147,9 +150,9 @@ func (h *heartbeats) Remove(ctx context.Context, key string, at kv.Version, last
 	default:
 		at = written
 	}
-	err := h.api.request(ctx, "STREAM.PURGE."+h.stream, map[string]any{"filter": h.prefix + key, "seq": at.Seq() + 1}, nil)
+	err := h.api.Request(ctx, "STREAM.PURGE."+h.stream, map[string]any{"filter": h.prefix + key, "seq": at.Seq() + 1}, nil)
 	if err != nil {
-		return asBucketError(h.name, err)
+		return jsclient.AsBucketError(h.name, err)
 	}
 	return nil
 }
@@ -159,4 +162,30 @@ func (h *heartbeats) Grow(ctx context.Context) error { return h.set.Maintain(ctx
 // Keep is for owners.Keep.
 func (h *heartbeats) Keep(g *task.Group) {
 	h.set.Keep(g, side.Heartbeats)
+}
+
+// useHedging prepares the buckets for urgent requests. They have one connection.
+func useHedging(buckets ...*Bucket) {
+	line := hedge.Of(buckets[0].api.Conn)
+	for _, b := range buckets {
+		b.api.Line.Store(line)
+	}
+}
+
+// writeBeat is write. Behind a download, a write is stored and only its answer is late, so its copy conflicts with it. If the key
+// has the value then, writeBeat stores it once more, for an acknowledgement that is known to be of this call.
+func (h *heartbeats) writeBeat(ctx context.Context, name string, op kv.BatchOp) (kv.Version, error) {
+	v, unknown := h.write(ctx, name, op)
+	if !errors.Is(unknown, jsclient.ErrSentTwice) {
+		return v, unknown
+	}
+	now, found, err := h.entry(ctx, op.Key)
+	if err != nil || !found || !bytes.Equal(now.Value, op.Value) {
+		return kv.Version{}, unknown
+	}
+	op.Kind, op.At = kv.BatchUpdate, now.Version
+	if v, err = h.write(ctx, name, op); err != nil {
+		return kv.Version{}, unknown
+	}
+	return v, nil
 }

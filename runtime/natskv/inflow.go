@@ -13,9 +13,6 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// pullExpires is how long the server keeps a request.
-const pullExpires = 30 * time.Second
-
 // inflow is the receiving side of a watch: all that the subscription and the probe pass to the reader. watch.mu guards it.
 type inflow struct {
 	acks     jsapi.AckParser
@@ -84,7 +81,7 @@ func (w *watch) deliverLocked(m *nats.Msg, key string) {
 		late := w.isLate(ack.StreamSeq, ack.UnixNano)
 		w.in.lagged = w.in.lagged || ack.StreamSeq != w.in.last.rev+1 && (late || w.in.late)
 		w.in.late = late
-		w.b.api.reach.noteStored(ack.StreamSeq)
+		w.b.api.Reach.NoteStored(ack.StreamSeq)
 		w.in.gapped = w.in.gapped || ack.StreamSeq != w.in.last.rev+1
 		w.in.last = mark{received: ack.ConsumerSeq, rev: ack.StreamSeq, pending: ack.Pending, nano: ack.UnixNano}
 	}

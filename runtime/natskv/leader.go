@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
-	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -32,8 +32,6 @@ var (
 )
 
 const (
-	// leastOverdue is the shortest time after which a write's reply is overdue. A slow link gets up to resendEvery.
-	leastOverdue = 500 * time.Millisecond
 	// replyLost is when a reply counts as lost although the leader is the same, as after a leaf node has reconnected.
 	// A leader that is only slow should have answered by then, since a refusal of the next attempt proves less.
 	replyLost = 6 * time.Second
@@ -42,7 +40,7 @@ const (
 // replyIsLost reports whether err ended the wait for a reply that another attempt may get.
 func replyIsLost(err error) bool {
 	return errors.Is(err, errLeaderChanged) || errors.Is(err, errNoReply) || errors.Is(err, nats.ErrDisconnected) ||
-		isSocketError(err)
+		jsclient.IsSocketError(err)
 }
 
 // leaderless reports whether err means that no leader received the message.
@@ -71,7 +69,7 @@ func (r *retries) next(ctx context.Context, b *Bucket, why error) error {
 	}
 	electing := false
 	if leaderless(why) {
-		ask, cancel := context.WithTimeout(ctx, leaderWait+time.Second) // long enough to count as a stall
+		ask, cancel := context.WithTimeout(ctx, jsclient.LeaderWait+time.Second) // long enough to count as a stall
 		_, err := b.readSettings(ask)
 		cancel()
 		missing := errors.Is(err, kv.ErrBucketNotFound)
@@ -96,18 +94,10 @@ func (r *retries) next(ctx context.Context, b *Bucket, why error) error {
 
 // readAgain reports whether a write's read failed only because the connection moved to another server.
 func (b *Bucket) readAgain(ctx context.Context, err error) bool {
-	if b.api.isUrgent(ctx) { // it does not wait for the connection, since a second one may be quicker
+	if b.api.IsUrgent(ctx) { // it does not wait for the connection, since a second one may be quicker
 		return errors.Is(err, nats.ErrDisconnected) && backoff.Sleep(ctx, writeWaitFirst) == nil
 	}
 	return errors.Is(err, nats.ErrDisconnected) && ctx.Err() == nil && b.connected(ctx) == nil
-}
-
-// leaderOf identifies the stream's leader and, from nats-server 2.12 on, its term. It is "" for none.
-func leaderOf(info *jetstream.StreamInfo) string {
-	if c := info.Cluster; c != nil && c.Leader != "" {
-		return fmt.Sprint(c.Leader, " ", c.LeaderSince)
-	}
-	return ""
 }
 
 // askLeader waits until the settings are those that a stream leader has reported since a time. All waiting writes share
@@ -117,7 +107,7 @@ func (b *Bucket) askLeader(ctx context.Context, since time.Time) error {
 	case b.asking <- struct{}{}:
 		defer func() { <-b.asking }()
 	case <-ctx.Done():
-		return b.api.withDialFailure(ctx.Err())
+		return b.api.WithDialFailure(ctx.Err())
 	}
 	for !b.settings.Load().read.After(since) {
 		if _, err := b.readSettings(ctx); !errors.Is(err, nats.ErrDisconnected) || ctx.Err() != nil {
@@ -130,8 +120,8 @@ func (b *Bucket) askLeader(ctx context.Context, since time.Time) error {
 // awaitLeader waits while the bucket is known to have no leader. Behind a leaf node or an import, no server reports
 // that nobody has got a message, so its outcome would be unknown.
 func (b *Bucket) awaitLeader(ctx context.Context) error {
-	since := b.api.reach.leaderless.Load()
-	if since == nil || b.api.heartbeats || b.api.isUrgent(ctx) {
+	since := b.api.Reach.Leaderless.Load()
+	if since == nil || b.api.Heartbeats || b.api.IsUrgent(ctx) {
 		return nil
 	}
 	if err := b.askLeader(ctx, *since); err != nil && ctx.Err() != nil {
@@ -148,35 +138,35 @@ func (b *Bucket) whileLeading(ctx context.Context, repeatsUntil time.Time) (_ co
 	if b.unreplicated() {
 		return ctx, func() {}
 	}
-	reach, sent := b.api.reach, time.Now()
-	before, acked, patience := cmp.Or(reach.lastInfo(), b.settings.Load().StreamInfo), reach.acked.Load(), resendEvery
-	if reach.isReplicated() && !b.api.heartbeats {
-		patience = reach.replyPatience()
+	reach, sent := b.api.Reach, time.Now()
+	before, acked, patience := cmp.Or(reach.LastInfo(), b.settings.Load().StreamInfo), reach.Acked.Load(), jsclient.ResendEvery
+	if reach.IsReplicated() && !b.api.Heartbeats {
+		patience = reach.ReplyPatience()
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	overdue := time.AfterFunc(patience, func() {
 		since := sent.Add(patience / 2)
-		if reach.acked.Load() == acked && !b.settings.Load().read.After(since) {
-			reach.noteLeaderless()
+		if reach.Acked.Load() == acked && !b.settings.Load().read.After(since) {
+			reach.NoteLeaderless()
 		}
 		for changed := false; ctx.Err() == nil; {
 			err := b.askLeader(ctx, since) // without an answer the write goes on waiting
 			since = time.Now()
-			leader := leaderOf(b.settings.Load().StreamInfo)
-			changed = changed || (err == nil && leader != "" && leader != leaderOf(before))
+			leader := jsclient.LeaderOf(b.settings.Load().StreamInfo)
+			changed = changed || (err == nil && leader != "" && leader != jsclient.LeaderOf(before))
 			repeats := since.Add(patience).Before(repeatsUntil)
 			switch waited := since.Sub(sent); {
 			case b.unreplicated():
 				return
 			case err != nil:
-			case changed && (repeats || waited >= resendEvery):
+			case changed && (repeats || waited >= jsclient.ResendEvery):
 				cancel(errLeaderChanged)
 			case repeats && waited >= replyLost:
 				if backoff.Sleep(ctx, patience) == nil { // after a stall, both replies come at once
 					cancel(errNoReply)
 				}
 			}
-			_ = backoff.Sleep(ctx, resendEvery/2)
+			_ = backoff.Sleep(ctx, jsclient.ResendEvery/2)
 		}
 	})
 	return ctx, func() {

@@ -7,6 +7,7 @@ import (
 	"iter"
 	"time"
 
+	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -91,7 +92,7 @@ func (b *Bucket) listFrom(ctx context.Context, req kv.OpenRequest, kind openKind
 	}
 	info, err := w.bounds(ctx)
 	if err != nil {
-		return asBucketError(b.name, err)
+		return jsclient.AsBucketError(b.name, err)
 	}
 	_, err = w.listUpTo(ctx, info.State.LastSeq, visit)
 	return err
@@ -116,7 +117,7 @@ func (w *watch) listUpTo(ctx context.Context, head uint64, visit func(*kv.Update
 
 // listed is Next with the timeout listStall.
 func (w *watch) listed(ctx context.Context, d kv.Delivery) (kv.Delivery, error) {
-	patience := listStall + keyWalk(w.info.Subjects)
+	patience := listStall + jsclient.KeyWalk(w.info.Subjects)
 	ctx, cancel := context.WithTimeoutCause(ctx, patience, fmt.Errorf("no delivery for %v", patience))
 	defer cancel()
 	d.Updates = d.Updates[:0]

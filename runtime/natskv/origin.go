@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/internal/sys/backoff"
 )
 
@@ -63,9 +64,9 @@ func (b *Bucket) probe(ctx context.Context) error {
 	if b.opened.Load() {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, resendEvery)
+	ctx, cancel := context.WithTimeout(ctx, jsclient.ResendEvery)
 	defer cancel()
-	_, err := b.api.exchange(ctx, &nats.Msg{Subject: b.api.prefix + "STREAM.INFO." + b.stream})
+	_, err := b.api.Exchange(ctx, &nats.Msg{Subject: b.api.Prefix + "STREAM.INFO." + b.stream})
 	return err
 }
 
@@ -101,7 +102,7 @@ func (b *Bucket) awaitOrigin(ctx context.Context, since time.Time) error {
 
 // lacksOwnWrite reports whether a mirror may not have copied the last write that was sent through it.
 func (b *Bucket) lacksOwnWrite(ctx context.Context) bool {
-	written := b.api.reach.acked.Load()
+	written := b.api.Reach.Acked.Load()
 	if b.settings.Load().State.LastSeq >= written {
 		return false
 	}

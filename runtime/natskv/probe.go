@@ -14,6 +14,7 @@ import (
 
 	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/nats/jsapi"
+	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
@@ -112,7 +113,7 @@ func (w *watch) probeInterval() time.Duration {
 		return w.probeEvery()
 	}
 	share := pace.Probe
-	if w.b.api.reach.isReplicated() {
+	if w.b.api.Reach.IsReplicated() {
 		share = pace.ReplicatedProbe
 	}
 	return pace.Interval(w.probeEvery(), share, int(w.nodes.Load()))
@@ -158,12 +159,12 @@ func (w *watch) probe(c probeResult, reconnected bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.in.probing = false
-	switch code := apiCode(err); {
+	switch code := jsclient.Code(err); {
 	case err == nil:
 		w.in.probed = &c
-	case code == codeStreamNotFound:
+	case code == jsclient.CodeStreamNotFound:
 		w.loseLocked("the bucket is gone", kv.ErrBucketNotFound)
-	case code == codeConsumerNotFound:
+	case code == jsclient.CodeConsumerNotFound:
 		w.loseConsumerLocked("the consumer is gone", err)
 	case err == errReplaced:
 		w.loseLocked("the bucket was re-created", nil)
@@ -213,10 +214,10 @@ func (w *watch) lastDelivery() jsapi.Position {
 
 // boundsOrLose is bounds, and ends the watch of a replicated bucket if no leader answers in time.
 func (w *watch) boundsOrLose(ctx context.Context) (*jetstream.StreamInfo, error) {
-	if !w.b.api.reach.isReplicated() {
+	if !w.b.api.Reach.IsReplicated() {
 		return w.bounds(ctx)
 	}
-	defer w.b.api.onStall(bucket.ElectionWait, func() {
+	defer w.b.api.OnStall(bucket.ElectionWait, func() {
 		w.lose(fmt.Sprintf("no answer from the bucket's stream leader for %v", bucket.ElectionWait), nil)
 	})()
 	return w.bounds(ctx)
@@ -227,23 +228,23 @@ func (w *watch) boundsOrLose(ctx context.Context) (*jetstream.StreamInfo, error)
 func (w *watch) awaitPosition(ctx context.Context, head uint64, reconnected bool) (jsapi.Position, error) {
 	a, last := w.b.api, w.lastDelivery()
 	scope := w.req.Scope.String()
-	stored, _ := a.reach.stalls.Load(scope)
+	stored, _ := a.Reach.Stalls.Load(scope)
 	stalls, _ := stored.(int)
-	patience := backoff.Double(consumerWait, stalls, maxBackoff)
-	if w.listing || !a.reach.isReplicated() { // a new consumer would start over, or be on the same server
+	patience := backoff.Double(consumerWait, stalls, jsclient.MaxBackoff)
+	if w.listing || !a.Reach.IsReplicated() { // a new consumer would start over, or be on the same server
 		patience = max(patience, listStall/2)
 	}
 	w.mu.Lock()
 	patience += w.startupLocked()
 	w.mu.Unlock()
-	defer a.onStall(patience, sync.OnceFunc(func() {
-		a.reach.stalls.Store(scope, stalls+1)
+	defer a.OnStall(patience, sync.OnceFunc(func() {
+		a.Reach.Stalls.Store(scope, stalls+1)
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		w.loseConsumerLocked(fmt.Sprintf("the consumer has not reached revision %d within %v", head, patience), nil)
 	}))()
 	if reconnected { // a server that has restarted does not answer pull requests for the consumers that it lost
-		if err := a.request(ctx, "CONSUMER.INFO."+w.b.stream+"."+w.consumer, nil, nil); err != nil {
+		if err := a.Request(ctx, "CONSUMER.INFO."+w.b.stream+"."+w.consumer, nil, nil); err != nil {
 			return jsapi.Position{}, err
 		}
 	}
@@ -253,7 +254,7 @@ func (w *watch) awaitPosition(ctx context.Context, head uint64, reconnected bool
 			return jsapi.Position{}, err
 		}
 		if p.Scanned >= head {
-			a.reach.stalls.Delete(scope)
+			a.Reach.Stalls.Delete(scope)
 			return p, nil
 		}
 		select {
@@ -291,12 +292,12 @@ func (w *watch) requestPosition(head uint64, last jsapi.Position, heartbeat time
 		return jsapi.Position{}, errDelivering
 	}
 	body := fmt.Appendf(nil, `{"batch":1,"max_bytes":1,"expires":%d,"idle_heartbeat":%d}`, 4*heartbeat, heartbeat)
-	return w.in.position, w.b.api.nc.PublishRequest(w.nextSubject, w.inbox+positionReply, body)
+	return w.in.position, w.b.api.Conn.PublishRequest(w.nextSubject, w.inbox+positionReply, body)
 }
 
 // bounds reads the stream info, checks that the stream was not replaced, and records its retention.
 func (w *watch) bounds(ctx context.Context) (*jetstream.StreamInfo, error) {
-	info, err := w.b.api.streamInfo(ctx, w.b.stream)
+	info, err := w.b.api.StreamInfo(ctx, w.b.stream)
 	if err != nil {
 		return nil, err
 	}
@@ -375,7 +376,7 @@ func nanos(t time.Time) int64 {
 // probeEvery returns the interval of an idle watch's probes in a small fleet.
 func (w *watch) probeEvery() time.Duration {
 	every := cmp.Or(w.b.cfg.Watch.ProbeEvery, 5*time.Second)
-	if w.b.api.reach.isReplicated() { // another replica can take over, so look for failures more often
+	if w.b.api.Reach.IsReplicated() { // another replica can take over, so look for failures more often
 		return every / 2
 	}
 	return every

@@ -42,7 +42,7 @@ func TestWhatALogOnceAllowedStaysKnown(t *testing.T) {
 	}
 	begin := func() *watch {
 		t.Helper()
-		info, err := b.api.streamInfo(ctx, b.stream)
+		info, err := b.api.StreamInfo(ctx, b.stream)
 		if err != nil {
 			t.Fatal(err)
 		}

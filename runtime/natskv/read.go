@@ -8,6 +8,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -45,7 +46,7 @@ func (b *Bucket) entry(ctx context.Context, key string) (e kv.Entry, found bool,
 	if err := b.ready(ctx); err != nil {
 		return kv.Entry{}, false, err
 	}
-	msg, found, err := b.readMessage(ctx, msgGetRequest{LastFor: b.prefix + key})
+	msg, found, err := b.readMessage(ctx, jsclient.MsgGetRequest{LastFor: b.prefix + key})
 	if err != nil {
 		return kv.Entry{}, false, fmt.Errorf("%q: %w", key, err)
 	}
@@ -59,14 +60,14 @@ func (b *Bucket) entry(ctx context.Context, key string) (e kv.Entry, found bool,
 	return e, true, nil
 }
 
-func (b *Bucket) decodeStored(msg storedMsg) (kv.Update, error) {
+func (b *Bucket) decodeStored(msg jsclient.StoredMsg) (kv.Update, error) {
 	u := kv.Update{
 		Key:      strings.TrimPrefix(msg.Subject, b.prefix),
 		Value:    msg.Data,
 		Version:  kv.Revision(msg.Seq),
 		UnixNano: msg.Time.UnixNano(),
 	}
-	h := msg.delivered
+	h := msg.Delivered
 	if len(msg.Header) > 0 {
 		var err error
 		if h, err = nats.DecodeHeadersMsg(msg.Header); err != nil {
@@ -79,12 +80,12 @@ func (b *Bucket) decodeStored(msg storedMsg) (kv.Update, error) {
 
 // EntryAt reads the message with a revision from the leader. It returns kv.ErrKeyNotFound if the log does not have it.
 func (b *Bucket) EntryAt(ctx context.Context, revision uint64) (kv.Entry, error) {
-	return b.entryBy(ctx, msgGetRequest{Seq: revision})
+	return b.entryBy(ctx, jsclient.MsgGetRequest{Seq: revision})
 }
 
 // EntryFrom is like [Bucket.EntryAt] for the first message that the log has at or after a revision.
 func (b *Bucket) EntryFrom(ctx context.Context, revision uint64) (kv.Entry, error) {
-	return b.entryBy(ctx, msgGetRequest{Seq: max(revision, 1), NextFor: ">"})
+	return b.entryBy(ctx, jsclient.MsgGetRequest{Seq: max(revision, 1), NextFor: ">"})
 }
 
 // ReservedAfter reports whether the leader has a message on a reserved key after a revision. It is for package fleet.
@@ -92,18 +93,18 @@ func (b *Bucket) ReservedAfter(ctx context.Context, revision uint64) (bool, erro
 	if err := b.ready(ctx); err != nil {
 		return false, err
 	}
-	_, err := b.entryBy(ctx, msgGetRequest{Seq: revision + 1, NextFor: b.prefix + "_fold.>"})
+	_, err := b.entryBy(ctx, jsclient.MsgGetRequest{Seq: revision + 1, NextFor: b.prefix + "_fold.>"})
 	if errors.Is(err, kv.ErrKeyNotFound) {
 		return false, nil
 	}
 	return err == nil, err
 }
 
-func (b *Bucket) entryBy(ctx context.Context, req msgGetRequest) (e kv.Entry, err error) {
+func (b *Bucket) entryBy(ctx context.Context, req jsclient.MsgGetRequest) (e kv.Entry, err error) {
 	if err := b.ready(ctx); err != nil {
 		return e, err
 	}
-	var msg storedMsg
+	var msg jsclient.StoredMsg
 	found := false
 	if req.Seq != 0 {
 		msg, found, err = b.read(ctx, req)
@@ -115,7 +116,7 @@ func (b *Bucket) entryBy(ctx context.Context, req msgGetRequest) (e kv.Entry, er
 		e.Update, err = b.decodeStored(msg)
 	}
 	if err != nil {
-		return kv.Entry{}, fmt.Errorf("entry at revision %d: %w", req.Seq, asBucketError(b.name, err))
+		return kv.Entry{}, fmt.Errorf("entry at revision %d: %w", req.Seq, jsclient.AsBucketError(b.name, err))
 	}
 	return e, nil
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/nats/jsapi"
+	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/runtime/kv"
@@ -41,7 +42,7 @@ type remoteReads struct {
 }
 
 type overdueRead struct {
-	req    msgGetRequest
+	req    jsclient.MsgGetRequest
 	leader string
 }
 
@@ -49,23 +50,23 @@ type overdueRead struct {
 type watchedKeys string
 
 // read reads one message from the stream leader. found is false if there is none.
-func (b *Bucket) read(ctx context.Context, req msgGetRequest) (msg storedMsg, found bool, err error) {
-	info := b.api.reach.lastInfo()
-	isOwnRecord := b.api.heartbeats || kv.Reserved(strings.TrimPrefix(req.LastFor+req.NextFor, b.prefix)) // and small
-	if isOwnRecord || info == nil || side.Describes(info.Config.Description) || jsapi.Local(b.api.nc, info) {
-		return b.api.message(ctx, b.stream, req)
+func (b *Bucket) read(ctx context.Context, req jsclient.MsgGetRequest) (msg jsclient.StoredMsg, found bool, err error) {
+	info := b.api.Reach.LastInfo()
+	isOwnRecord := b.api.Heartbeats || kv.Reserved(strings.TrimPrefix(req.LastFor+req.NextFor, b.prefix)) // and small
+	if isOwnRecord || info == nil || side.Describes(info.Config.Description) || jsapi.Local(b.api.Conn, info) {
+		return b.api.Message(ctx, b.stream, req)
 	}
 	if err := ctx.Err(); err != nil {
 		return msg, false, err
 	}
 	// The read outlasts its caller. Otherwise callers with short deadlines would never learn why it gets no answer.
 	type result struct {
-		msg storedMsg
+		msg jsclient.StoredMsg
 		err error
 	}
 	done := make(chan result, 1)
 	go func() {
-		ctx, release := outlast(ctx, resendEvery)
+		ctx, release := outlast(ctx, jsclient.ResendEvery)
 		defer release()
 		msg, err := b.readRemote(ctx, req, info)
 		done <- result{msg, err}
@@ -74,12 +75,12 @@ func (b *Bucket) read(ctx context.Context, req msgGetRequest) (msg storedMsg, fo
 	case r := <-done:
 		return r.msg, r.err == nil && r.msg.Seq != 0, r.err
 	case <-ctx.Done():
-		return msg, false, b.api.withDialFailure(fmt.Errorf("%w: %w", errNoAnswer, ctx.Err()))
+		return msg, false, b.api.WithDialFailure(fmt.Errorf("%w: %w", jsclient.ErrNoAnswer, ctx.Err()))
 	}
 }
 
 // readRemote is read for a reply that may cross a leaf node's link. The message is zero if there is none.
-func (b *Bucket) readRemote(ctx context.Context, req msgGetRequest, info *jetstream.StreamInfo) (storedMsg, error) {
+func (b *Bucket) readRemote(ctx context.Context, req jsclient.MsgGetRequest, info *jetstream.StreamInfo) (jsclient.StoredMsg, error) {
 	ctx, cancel := b.deadline(ctx)
 	defer cancel()
 	if b.mayBeLarge(ctx, req, info) {
@@ -87,29 +88,29 @@ func (b *Bucket) readRemote(ctx context.Context, req msgGetRequest, info *jetstr
 	}
 	slot := &b.remote.overdue[(xxhash.Sum64String(req.LastFor)+req.Seq)%uint64(len(b.remote.overdue))]
 	var delivering atomic.Bool
-	msg, err := resend(ctx, b.api, resendEvery, func(ctx context.Context) (storedMsg, error) {
-		leader := leaderOf(b.api.reach.lastInfo())
+	msg, err := jsclient.Resend(ctx, b.api, jsclient.ResendEvery, func(ctx context.Context) (jsclient.StoredMsg, error) {
+		leader := jsclient.LeaderOf(b.api.Reach.LastInfo())
 		if lost := slot.Load(); lost != nil && lost.req == req {
 			if delivering.Swap(true) { // an earlier copy of the request is finding out
 				<-ctx.Done()
-				return storedMsg{}, fmt.Errorf("%w: %w", errNoAnswer, ctx.Err())
+				return jsclient.StoredMsg{}, fmt.Errorf("%w: %w", jsclient.ErrNoAnswer, ctx.Err())
 			}
 			defer delivering.Store(false)
-			now, err := b.api.streamInfo(ctx, b.stream)
+			now, err := b.api.StreamInfo(ctx, b.stream)
 			if err != nil {
-				return storedMsg{}, err
+				return jsclient.StoredMsg{}, err
 			}
-			if leader = leaderOf(now); leader == lost.leader { // no election explains the silence
+			if leader = jsclient.LeaderOf(now); leader == lost.leader { // no election explains the silence
 				return b.readLarge(ctx, req)
 			}
 			delivering.Store(false)
 		}
 		defer time.AfterFunc(readOverdue, func() { slot.Store(&overdueRead{req, leader}) }).Stop()
-		return b.api.messageOnce(ctx, b.stream, req)
+		return b.api.MessageOnce(ctx, b.stream, req)
 	})
 	lost := slot.Load()
 	wasOverdue := err == nil && lost != nil && lost.req == req && slot.CompareAndSwap(lost, nil)
-	if wasOverdue && !b.isSmall(msg.size()) {
+	if wasOverdue && !b.isSmall(msg.Size()) {
 		keys, _ := b.sharedLargeKeys()
 		keys.Add(strings.TrimPrefix(msg.Subject, b.prefix))
 		b.remote.surprises.Add(1)
@@ -119,14 +120,14 @@ func (b *Bucket) readRemote(ctx context.Context, req msgGetRequest, info *jetstr
 
 // sharedLargeKeys returns the set of a watch on the same connection, which its node stores, or else the bucket's own.
 func (b *Bucket) sharedLargeKeys() (_ *bucket.LargeKeys, watched bool) {
-	if keys, ok := natsperm.Local(b.api.nc).Load(watchedKeys(b.prefix)); ok {
+	if keys, ok := natsperm.Local(b.api.Conn).Load(watchedKeys(b.prefix)); ok {
 		return keys.(*bucket.LargeKeys), true
 	}
 	return bucket.LargeKeysOf(b), false
 }
 
 // mayBeLarge reports whether there is a reason to expect a large reply to req.
-func (b *Bucket) mayBeLarge(ctx context.Context, req msgGetRequest, info *jetstream.StreamInfo) bool {
+func (b *Bucket) mayBeLarge(ctx context.Context, req jsclient.MsgGetRequest, info *jetstream.StreamInfo) bool {
 	key := strings.TrimPrefix(req.LastFor, b.prefix) // "" for a read by revision
 	shared, watched := b.sharedLargeKeys()
 	if bucket.LargeKeysOf(b).MayHave(key) || shared.MayHave(key) {
@@ -141,20 +142,20 @@ func (b *Bucket) mayBeLarge(ctx context.Context, req msgGetRequest, info *jetstr
 
 // isSmallAtAReplica reports whether a direct get finds a small message or none. Its reply is not in base64, but may
 // come from a replica or a mirror that lags.
-func (b *Bucket) isSmallAtAReplica(ctx context.Context, req msgGetRequest, info *jetstream.StreamInfo) bool {
+func (b *Bucket) isSmallAtAReplica(ctx context.Context, req jsclient.MsgGetRequest, info *jetstream.StreamInfo) bool {
 	body, err := json.Marshal(req)
 	if err != nil || !info.Config.AllowDirect || b.remote.noDirect.Load() {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(ctx, resendEvery)
+	ctx, cancel := context.WithTimeout(ctx, jsclient.ResendEvery)
 	defer cancel()
-	reply, err := b.api.exchange(ctx, &nats.Msg{Subject: b.api.prefix + "DIRECT.GET." + b.stream, Data: body})
+	reply, err := b.api.Exchange(ctx, &nats.Msg{Subject: b.api.Prefix + "DIRECT.GET." + b.stream, Data: body})
 	if err != nil && !errors.Is(err, context.Canceled) {
 		b.remote.noDirect.Store(true)
 	}
-	return err == nil && b.isSmall(uint64(messageSize(reply.Header, reply.Data)))
+	return err == nil && b.isSmall(uint64(jsclient.MessageSize(reply.Header, reply.Data)))
 }
 
 func (b *Bucket) isSmall(bytes uint64) bool {
-	return bytes <= uint64(jsapi.LargestGet(b.api.nc.MaxPayload()))
+	return bytes <= uint64(jsapi.LargestGet(b.api.Conn.MaxPayload()))
 }

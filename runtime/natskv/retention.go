@@ -8,6 +8,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -25,7 +26,7 @@ func (b *Bucket) Info(ctx context.Context) (kv.LogInfo, error) {
 		info, err = b.infoWithReserved(ctx)
 	}
 	if err != nil {
-		return kv.LogInfo{}, fmt.Errorf("log info: %w", asBucketError(b.name, err))
+		return kv.LogInfo{}, fmt.Errorf("log info: %w", jsclient.AsBucketError(b.name, err))
 	}
 	b.offer(info)
 	return b.logInfo(info), nil
@@ -33,7 +34,7 @@ func (b *Bucket) Info(ctx context.Context) (kv.LogInfo, error) {
 
 // infoWithReserved reads the stream's info, with the number of messages of each reserved key.
 func (b *Bucket) infoWithReserved(ctx context.Context) (*jetstream.StreamInfo, error) {
-	return b.api.streamInfoWith(ctx, b.stream, listReserved(b.prefix))
+	return b.api.StreamInfoWith(ctx, b.stream, listReserved(b.prefix))
 }
 
 // listReserved returns the body of a request for stream info that lists the reserved keys under a prefix.
@@ -165,11 +166,11 @@ func (b *Bucket) checkPinned(ctx context.Context, info *jetstream.StreamInfo, cu
 }
 
 func (b *Bucket) lifetime(ctx context.Context, rev uint64) (protocol.Lifetime, error) {
-	msg, found, err := b.read(ctx, msgGetRequest{Seq: rev})
+	msg, found, err := b.read(ctx, jsclient.MsgGetRequest{Seq: rev})
 	if !found {
 		return protocol.LifetimeOver, err
 	}
-	if ttlOf(msg.header()) < 0 {
+	if ttlOf(msg.Headers()) < 0 {
 		return protocol.LifetimeForever, nil
 	}
 	return protocol.LifetimeLimited, nil

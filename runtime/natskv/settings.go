@@ -8,6 +8,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -22,28 +23,28 @@ type settings struct {
 }
 
 func (b *Bucket) cacheSettings(info *jetstream.StreamInfo) {
-	b.settings.Store(&settings{info, time.Now(), b.api.reconnects()})
+	b.settings.Store(&settings{info, time.Now(), b.api.Reconnects()})
 }
 
 // recentSettings returns the settings, or nil if they must be read again.
 func (b *Bucket) recentSettings() *settings {
 	s := b.settings.Load()
-	if (s.Config.Replicas > 1) != b.api.reach.isReplicated() { // a later request has seen the replicas change
+	if (s.Config.Replicas > 1) != b.api.Reach.IsReplicated() { // a later request has seen the replicas change
 		return nil
 	}
-	if time.Since(s.read) < settingsLife && s.reconnects == b.api.reconnects() {
+	if time.Since(s.read) < settingsLife && s.reconnects == b.api.Reconnects() {
 		return s
 	}
 	return nil
 }
 
 func (b *Bucket) readSettings(ctx context.Context) (*jetstream.StreamInfo, error) {
-	info, err := b.api.streamInfo(ctx, b.stream)
+	info, err := b.api.StreamInfo(ctx, b.stream)
 	for b.readAgain(ctx, err) {
-		info, err = b.api.streamInfo(ctx, b.stream)
+		info, err = b.api.StreamInfo(ctx, b.stream)
 	}
 	if err != nil {
-		return nil, asBucketError(b.name, err)
+		return nil, jsclient.AsBucketError(b.name, err)
 	}
 	b.cacheSettings(info)
 	return info, nil
@@ -92,7 +93,7 @@ func (b *Bucket) checkTTL(c *jetstream.StreamConfig, ttl time.Duration) error {
 	switch {
 	case b.cfg.NoTTLs:
 		return b.unsupported(op, "NoTTLs", "is stated to have no TTLs", "unset fold.BucketConfig.NoTTLs on every node first")
-	case c.Mirror != nil && levelOfVersion(b.api.nc.ConnectedServerVersion()) >= levelMessageTTL:
+	case c.Mirror != nil && jsclient.LevelOfVersion(b.api.Conn.ConnectedServerVersion()) >= jsclient.LevelMessageTTL:
 		// The origin's settings can't be read, so its server decides.
 	case !c.AllowMsgTTL:
 		return b.unsupported(op, "MessageTTL", "does not allow per-message TTLs, which need nats-server 2.11",

@@ -3,6 +3,8 @@ package natskv
 import (
 	"fmt"
 	"time"
+
+	"github.com/typedfold/fold/internal/nats/jsclient"
 )
 
 const (
@@ -45,8 +47,8 @@ func (w *watch) pullSnapshotLocked() error {
 	fit := min(w.b.cfg.Watch.MaxBytes, w.puller.Share()) / s.size
 	s.open = int(min(uint64(max(fit, 1)), uint64(s.window), s.left))
 	s.window = min(4*s.window, s.maxBatch)
-	body := fmt.Appendf(nil, `{"batch":%d,"expires":%d,"idle_heartbeat":%d}`, s.open, pullExpires, snapshotHeartbeat)
-	return w.b.api.nc.PublishRequest(w.nextSubject, w.inbox+snapshotReply, body)
+	body := fmt.Appendf(nil, `{"batch":%d,"expires":%d,"idle_heartbeat":%d}`, s.open, jsclient.PullExpires, snapshotHeartbeat)
+	return w.b.api.Conn.PublishRequest(w.nextSubject, w.inbox+snapshotReply, body)
 }
 
 // endSnapshotLocked handles a request that has ended, or may have, before it was fulfilled.

@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -34,13 +35,13 @@ func (b *Bucket) locate(ctx context.Context, c *jetstream.StreamConfig) (err err
 		return err
 	}
 	b.putPrefix = target.ownPrefix()
-	if !target.api.isDefault() {
-		b.putPrefix = target.api.prefix + b.putPrefix
+	if !target.api.IsDefault() {
+		b.putPrefix = target.api.Prefix + b.putPrefix
 	}
 	return nil
 }
 
-func (b *Bucket) ownPrefix() string { return subjectPrefix + b.name + "." }
+func (b *Bucket) ownPrefix() string { return jsclient.SubjectPrefix + b.name + "." }
 
 // originOf returns the bucket that m mirrors, not yet opened.
 func (b *Bucket) originOf(m *jetstream.StreamSource) (_ *Bucket, err error) {
@@ -50,7 +51,7 @@ func (b *Bucket) originOf(m *jetstream.StreamSource) (_ *Bucket, err error) {
 	js, cfg := b.js, b.cfg
 	cfg.TurnOnAtomicPublish = false
 	if m.External != nil && m.External.APIPrefix != "" {
-		if js, err = jetstream.NewWithAPIPrefix(b.api.nc, m.External.APIPrefix); err != nil {
+		if js, err = jetstream.NewWithAPIPrefix(b.api.Conn, m.External.APIPrefix); err != nil {
 			return nil, err
 		}
 	}
@@ -64,13 +65,13 @@ func (b *Bucket) mirrorKeys(ctx context.Context, m *jetstream.StreamSource, orig
 	if stored := storedSubjects(m); len(stored) > 0 {
 		return b.commonPrefix("Mirror", stored)
 	}
-	switch msg, found, err := b.read(ctx, msgGetRequest{LastFor: subjectPrefix + ">"}); {
+	switch msg, found, err := b.read(ctx, jsclient.MsgGetRequest{LastFor: jsclient.SubjectPrefix + ">"}); {
 	case found:
 		return b.commonPrefix("Mirror", []string{msg.Subject})
 	case err != nil && !errors.Is(err, nats.ErrPermissionViolation):
 		return "", err
 	}
-	ask, cancel := context.WithTimeout(ctx, resendEvery) // a mirror must open while its origin is away
+	ask, cancel := context.WithTimeout(ctx, jsclient.ResendEvery) // a mirror must open while its origin is away
 	defer cancel()
 	if err := origin.ready(ask); err == nil || errors.Is(err, kv.ErrUnsupported) {
 		return origin.prefix, err
@@ -88,8 +89,8 @@ func (b *Bucket) streamKeys(c *jetstream.StreamConfig) (string, error) {
 	setting := "Subjects"
 	for _, s := range c.Sources {
 		subjects := storedSubjects(s)
-		if name, ok := strings.CutPrefix(s.Name, streamPrefix); ok && len(subjects) == 0 {
-			subjects = []string{subjectPrefix + name + ".>"}
+		if name, ok := strings.CutPrefix(s.Name, jsclient.StreamPrefix); ok && len(subjects) == 0 {
+			subjects = []string{jsclient.SubjectPrefix + name + ".>"}
 		}
 		setting, stored = "Sources", append(stored, subjects...)
 	}
@@ -100,7 +101,7 @@ func (b *Bucket) streamKeys(c *jetstream.StreamConfig) (string, error) {
 		for i, subject := range stored {
 			if overlap(cmp.Or(t.Source, ">"), subject) {
 				setting, stored[i] = "SubjectTransform", t.Destination
-				if _, keys := splitSubject(t.Source); subject == all && keys != "" && keys != ">" { // the other keys stay
+				if _, keys := jsclient.SplitSubject(t.Source); subject == all && keys != "" && keys != ">" { // the other keys stay
 					stored = append(stored, all)
 				}
 			}
@@ -117,7 +118,7 @@ func storedSubjects(s *jetstream.StreamSource) (subjects []string) {
 	for _, t := range append([]jetstream.SubjectTransformConfig{{Source: s.FilterSubject}}, s.SubjectTransforms...) {
 		if t.Destination != "" && t.Destination != t.Source {
 			subjects = append(subjects, t.Destination)
-		} else if prefix, _ := splitSubject(t.Source); prefix != "" {
+		} else if prefix, _ := jsclient.SplitSubject(t.Source); prefix != "" {
 			subjects = append(subjects, t.Source)
 		}
 	}
@@ -137,7 +138,7 @@ func copiesAllKeys(m *jetstream.StreamSource) bool {
 
 // commonPrefix returns the $KV.<bucket>. that all subjects share. Without one, a reader would miss keys.
 func (b *Bucket) commonPrefix(setting string, subjects []string) (string, error) {
-	first, _ := splitSubject(subjects[0])
+	first, _ := jsclient.SplitSubject(subjects[0])
 	for _, subject := range subjects {
 		if first == "" || !strings.HasPrefix(subject, first) {
 			return "", b.unsupported("find keys", setting, fmt.Sprintf("stores the subjects %q, which are not the keys of one bucket", subjects),
@@ -145,16 +146,6 @@ func (b *Bucket) commonPrefix(setting string, subjects []string) (string, error)
 		}
 	}
 	return first, nil
-}
-
-// splitSubject cuts a subject after $KV.<bucket>. Both parts are empty if it does not begin that way.
-func splitSubject(subject string) (prefix, keys string) {
-	rest, isKV := strings.CutPrefix(subject, subjectPrefix)
-	name, keys, ok := strings.Cut(rest, ".")
-	if !isKV || !ok || !bucketName.MatchString(name) {
-		return "", ""
-	}
-	return subjectPrefix + name + ".", keys
 }
 
 // overlap reports whether some subject matches both a and b.
@@ -189,8 +180,8 @@ func renamesKeys(t jetstream.SubjectTransformConfig) bool {
 	if t.Destination == "" || t.Destination == t.Source {
 		return false
 	}
-	_, from := splitSubject(t.Source)
-	_, to := splitSubject(t.Destination)
+	_, from := jsclient.SplitSubject(t.Source)
+	_, to := jsclient.SplitSubject(t.Destination)
 	for n := 1; strings.Contains(from, "*"); n++ {
 		from = strings.Replace(from, "*", "$"+strconv.Itoa(n), 1)
 	}

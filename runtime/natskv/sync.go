@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/typedfold/fold/internal/fold/settle"
+	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
@@ -88,13 +89,13 @@ func (b *Bucket) confirmedHead(info *jetstream.StreamInfo, took time.Duration) k
 	b.offer(info)
 	head := b.logInfo(info)
 	reading := pace.Reading{Took: took, Consumers: head.Consumers, Head: head.Last, Replicated: info.Config.Replicas > 1, SeesMarkers: b.watchesAllKeys()}
-	head.Askers = b.api.crowd.Asked(reading, time.Now())
+	head.Askers = b.api.Crowd.Asked(reading, time.Now())
 	return head
 }
 
 // shareProof confirms the head by another's message, if many nodes are asking and one comes soon.
 func (b *Bucket) shareProof(ctx context.Context) (head kv.LogInfo, shared bool, err error) {
-	if !b.api.crowd.Shares(time.Now()) {
+	if !b.api.Crowd.Shares(time.Now()) {
 		return head, false, nil
 	}
 	first, _, err := b.readHead(ctx)
@@ -118,7 +119,7 @@ func (b *Bucket) shareProof(ctx context.Context) (head kv.LogInfo, shared bool, 
 }
 
 func answerOf(info *jetstream.StreamInfo) settle.Answer {
-	return settle.Answer{Leader: leaderOf(info), At: nanos(info.TimeStamp), LastAt: nanos(info.State.LastTime)}
+	return settle.Answer{Leader: jsclient.LeaderOf(info), At: nanos(info.TimeStamp), LastAt: nanos(info.State.LastTime)}
 }
 
 // watchesAllKeys reports whether an open watch has no scope.
@@ -158,7 +159,7 @@ func (b *Bucket) storeMarker(ctx context.Context) (kv.Version, error) {
 // noteMarker counts the sender of a message, if that is another node's marker.
 func (b *Bucket) noteMarker(h nats.Header) {
 	if asker := first(h, headerAsker); asker != "" && asker != b.asker && len(asker) == len(b.asker) {
-		b.api.crowd.Marker(asker, time.Now())
+		b.api.Crowd.Marker(asker, time.Now())
 	}
 }
 
@@ -184,7 +185,7 @@ func (w *watch) storedAfter(ctx context.Context, rev uint64) (bool, error) {
 	filters, _ := w.req.Scope.Filters()
 	for _, filter := range filters {
 		g.Go(func() error {
-			_, ok, err := w.b.read(ctx, msgGetRequest{Seq: rev + 1, NextFor: w.b.prefix + filter})
+			_, ok, err := w.b.read(ctx, jsclient.MsgGetRequest{Seq: rev + 1, NextFor: w.b.prefix + filter})
 			if ok {
 				found.Store(true)
 			}

@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/fold/trim"
+	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -52,9 +53,9 @@ func (t trimmer) LocalState(ctx context.Context) (trim.Bucket, error) {
 	if err := b.ready(ctx); err != nil {
 		return trim.Bucket{}, err
 	}
-	info, err := b.api.streamInfoWith(ctx, b.stream, map[string]string{"subjects_filter": b.prefix + trim.RecordKey})
+	info, err := b.api.StreamInfoWith(ctx, b.stream, map[string]string{"subjects_filter": b.prefix + trim.RecordKey})
 	if err != nil {
-		return trim.Bucket{}, asBucketError(b.name, err)
+		return trim.Bucket{}, jsclient.AsBucketError(b.name, err)
 	}
 	c, s := &info.Config, &info.State
 	state := trim.Bucket{
@@ -74,10 +75,10 @@ func (t trimmer) LocalState(ctx context.Context) (trim.Bucket, error) {
 }
 
 // trimRecord returns the bucket's record and its message. Both are zero if there is none.
-func (b *Bucket) trimRecord(ctx context.Context) (trim.Record, storedMsg, error) {
-	msg, _, err := b.read(ctx, msgGetRequest{LastFor: b.prefix + trim.RecordKey})
+func (b *Bucket) trimRecord(ctx context.Context) (trim.Record, jsclient.StoredMsg, error) {
+	msg, _, err := b.read(ctx, jsclient.MsgGetRequest{LastFor: b.prefix + trim.RecordKey})
 	if err != nil {
-		return trim.Record{}, storedMsg{}, asBucketError(b.name, err)
+		return trim.Record{}, jsclient.StoredMsg{}, jsclient.AsBucketError(b.name, err)
 	}
 	return trim.ParseRecord(msg.Data, msg.Seq), msg, nil
 }
@@ -132,7 +133,7 @@ func (t trimmer) Remove(ctx context.Context, key string, seen trim.Message) erro
 		return err
 	}
 	for _, b := range copies {
-		reconnects := b.api.nc.Stats().Reconnects
+		reconnects := b.api.Conn.Stats().Reconnects
 		last, _, err := b.entry(ctx, key)
 		if err != nil {
 			return err
@@ -142,7 +143,7 @@ func (t trimmer) Remove(ctx context.Context, key string, seen trim.Message) erro
 			continue
 		}
 		if err := b.purgeKey(ctx, key, below, reconnects); err != nil {
-			return asBucketError(b.name, err)
+			return jsclient.AsBucketError(b.name, err)
 		}
 	}
 	return nil
@@ -153,10 +154,10 @@ func (t trimmer) Remove(ctx context.Context, key string, seen trim.Message) erro
 // A purge takes no condition, and a late one could reach a re-created bucket. So it is sent once, and only on the connection
 // of the read. A client that is reconnecting would hold it back for the whole outage.
 func (b *Bucket) purgeKey(ctx context.Context, key string, below, reconnects uint64) error {
-	if !b.api.nc.IsConnected() || b.api.nc.Stats().Reconnects != reconnects {
+	if !b.api.Conn.IsConnected() || b.api.Conn.Stats().Reconnects != reconnects {
 		return nats.ErrDisconnected
 	}
-	_, err := b.api.send(ctx, "STREAM.PURGE."+b.stream, map[string]any{"filter": b.prefix + key, "seq": below}, nil)
+	_, err := b.api.Send(ctx, "STREAM.PURGE."+b.stream, map[string]any{"filter": b.prefix + key, "seq": below}, nil)
 	return err
 }
 
@@ -191,7 +192,7 @@ func (t trimmer) Revives() bool {
 
 // ServerRun returns an ID that changes when the bucket's server restarts. It is "" unless the client is connected to that server.
 func (t trimmer) ServerRun() string {
-	s, nc := t.b.settings.Load(), t.b.api.nc
+	s, nc := t.b.settings.Load(), t.b.api.Conn
 	id := nc.ConnectedServerId()
 	if s == nil || s.Cluster == nil || s.Cluster.Leader != nc.ConnectedServerName() {
 		return ""

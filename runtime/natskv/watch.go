@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/internal/nats/pullbudget"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -178,7 +179,7 @@ func (w *watch) idleWait(tick time.Duration) time.Duration {
 	heard := in.status.at
 	idle := in.activity == in.status.activity && !in.probing && !in.gapped && !in.paused && !in.drain.wanted && in.last.pending == 0
 	w.mu.Unlock()
-	if !idle || w.b.api.leftovers.any() {
+	if !idle || w.b.api.Leftovers.Any() {
 		return tick
 	}
 	quiet := min(time.Since(p.probedAt), time.Since(p.dataAt), time.Since(p.offeredAt))
@@ -196,7 +197,7 @@ func (w *watch) checkAlive() {
 		return
 	}
 	lose := w.loseLocked
-	if w.b.api.nc.IsConnected() { // so the consumer's server may have been killed
+	if w.b.api.Conn.IsConnected() { // so the consumer's server may have been killed
 		lose = w.loseConsumerLocked
 	}
 	w.mu.Lock()
@@ -224,7 +225,7 @@ func (w *watch) startupLocked() time.Duration {
 	if w.in.last.received > 0 || w.in.position.Scanned > 0 {
 		return 0
 	}
-	return keyWalk(w.info.Subjects)
+	return jsclient.KeyWalk(w.info.Subjects)
 }
 
 // onConnection handles a status change. A reconnect drops the open pull requests, so it pulls again and schedules a
@@ -253,13 +254,13 @@ func (w *watch) loseLocked(why string, cause error) {
 
 // loseConsumerLocked is loseLocked for a consumer that has failed, as when its server has.
 func (w *watch) loseConsumerLocked(why string, cause error) {
-	w.endLocked(&lostError{bucket: w.b.name, why: why, err: cause, ofReplica: w.b.api.reach.isReplicated()})
+	w.endLocked(&lostError{bucket: w.b.name, why: why, err: cause, ofReplica: w.b.api.Reach.IsReplicated()})
 }
 
 func (w *watch) endLocked(lost *lostError) {
 	if w.in.lost == nil {
 		if lost.err != errClosed {
-			w.b.api.reach.imports.watchLost.Store(true)
+			w.b.api.Reach.Imports.WatchLost.Store(true)
 		}
 		w.in.lost = lost
 		w.puller.Close()
@@ -287,18 +288,31 @@ func notify(c chan<- struct{}) {
 func (w *watch) Close(ctx context.Context) error {
 	w.lose("closed by its reader", errClosed)
 	w.b.watches.Delete(w)
-	w.b.api.leftovers.add(w.consumer)
+	w.b.api.Leftovers.Add(w.consumer)
 	w.stopBackground()
 	w.workers.Wait()
-	w.b.api.nc.RemoveStatusListener(w.status)
+	w.b.api.Conn.RemoveStatusListener(w.status)
 	if err := w.sub.Unsubscribe(); err != nil && !errors.Is(err, nats.ErrConnectionClosed) && !errors.Is(err, nats.ErrBadSubscription) {
 		return fmt.Errorf("bucket %q: close watch: %w", w.b.name, err)
 	}
-	if !w.b.api.nc.IsConnected() {
+	if !w.b.api.Conn.IsConnected() {
 		return nil
 	}
-	if err := w.b.api.deleteConsumer(ctx, w.b.stream, w.consumer); err != nil {
+	if err := w.b.api.DeleteConsumer(ctx, w.b.stream, w.consumer); err != nil {
 		return fmt.Errorf("bucket %q: close watch: %w", w.b.name, err)
 	}
 	return nil
+}
+
+// startRemoval sends the unconfirmed deletes again, at most once in jsclient.RemoveEvery.
+func (w *watch) startRemoval() {
+	if time.Since(w.removedAt) < jsclient.RemoveEvery || !w.b.api.Leftovers.Any() || !w.b.api.Conn.IsConnected() {
+		return
+	}
+	w.removedAt = time.Now()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.in.lost == nil {
+		w.workers.Go(func() { w.b.api.RemoveLeftovers(w.background, w.b.stream) })
+	}
 }

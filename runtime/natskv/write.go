@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/internal/nats/natsdial"
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/runtime/kv"
@@ -109,9 +110,9 @@ func (b *Bucket) write(ctx context.Context, name string, op kv.BatchOp) (kv.Vers
 	}
 	// A header makes a row larger and slower to load. A message without a condition is hardly ever refused, so it gets
 	// an ID only while a replica is silent.
-	deduplicate := fence != 0 || isConditional(&op) || b.api.reach.mayHaveTwoLeaders()
+	deduplicate := fence != 0 || isConditional(&op) || b.api.Reach.MayHaveTwoLeaders()
 	s := &singleWrite{b: b, value: op.Value, header: b.opHeader(&op), decide: preconditionOf(&op), fence: fence}
-	c := b.newCall(name, op.Key, messageSize(s.header, s.value), deduplicate)
+	c := b.newCall(name, op.Key, jsclient.MessageSize(s.header, s.value), deduplicate)
 	c.guard(b, op)
 	return b.writeAs(ctx, c, s)
 }
@@ -120,7 +121,7 @@ func (b *Bucket) write(ctx context.Context, name string, op kv.BatchOp) (kv.Vers
 // lost race may leave no other proof than that there was a sole leader.
 func (b *Bucket) prepareForRaces(ctx context.Context, op *kv.BatchOp) error {
 	c := &b.settings.Load().Config
-	if c.Replicas <= 1 || b.api.heartbeats || !isConditional(op) || serverDeduplicates(c) || b.recentSettings() != nil {
+	if c.Replicas <= 1 || b.api.Heartbeats || !isConditional(op) || jsclient.ServerDeduplicates(c) || b.recentSettings() != nil {
 		return nil
 	}
 	_, err := b.readSettings(ctx)
@@ -136,7 +137,7 @@ func (b *Bucket) admit(ctx context.Context, op *kv.BatchOp) (*Bucket, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !b.api.heartbeats && !b.isSmall(uint64(len(op.Value))) {
+	if !b.api.Heartbeats && !b.isSmall(uint64(len(op.Value))) {
 		bucket.LargeKeysOf(b).Add(op.Key)
 	}
 	return b, b.checkWrite(ctx, op.Key, op.Put)
@@ -145,7 +146,7 @@ func (b *Bucket) admit(ctx context.Context, op *kv.BatchOp) (*Bucket, error) {
 // writeAt is write for an open bucket. It allows reserved keys.
 func (b *Bucket) writeAt(ctx context.Context, op, key string, value []byte, h nats.Header, decide precondition, fence uint64) (kv.Version, error) {
 	s := &singleWrite{b: b, value: value, header: h, decide: decide, fence: fence}
-	return b.writeAs(ctx, b.newCall(op, key, messageSize(h, value), true), s)
+	return b.writeAs(ctx, b.newCall(op, key, jsclient.MessageSize(h, value), true), s)
 }
 
 // singleWrite is a write of one message.
@@ -182,7 +183,7 @@ func (s *singleWrite) attempt(ctx context.Context, c *call) (seq uint64, r bucke
 	r = refusalOf(err, s.check, s.expect)
 	r.Open = r.Open && !s.repeatable
 	switch {
-	case apiCode(err) == codeWrongLastSeq:
+	case jsclient.Code(err) == jsclient.CodeWrongLastSeq:
 		r.Cause = bucket.Mismatch
 	case isMismatch(err) && c.write.OwnKey:
 		r.Cause = bucket.Busy
@@ -216,10 +217,10 @@ func (s *singleWrite) readOwnKey(ctx context.Context, c *call) (r bucket.KeyRead
 	if err != nil {
 		return r, rereadError(c.key, err)
 	}
-	if !c.owns(read.msg.header()) {
+	if !c.owns(read.msg.Headers()) {
 		r.Expect, err = s.b.decideOn(ctx, &read, s.decide, s.expect)
 	}
-	h := read.msg.header()
+	h := read.msg.Headers()
 	r.Revision, r.Own, r.Current, r.Unproven = read.msg.Seq, c.owns(h), read.current, read.unproven
 	hasSameCondition := first(h, headerExpectedOf) == "" &&
 		first(h, headerExpectedSeq) == strconv.FormatUint(s.expect, 10)
@@ -291,28 +292,28 @@ func (b *Bucket) publish(
 	defer stop()
 	reply, err := exchange(ctx, msg)
 	if err != nil {
-		if isNoAnswer(err) {
+		if jsclient.IsNoAnswer(err) {
 			if cause := context.Cause(ctx); cause == errLeaderChanged || cause == errNoReply {
 				err = cause
 			}
 			return pubAck{}, &OutcomeUnknownError{Op: op, Key: key, Err: err}
 		}
-		return pubAck{}, b.withLimit(err, messageSize(h, value))
+		return pubAck{}, b.withLimit(err, jsclient.MessageSize(h, value))
 	}
 	var ack struct {
 		pubAck
 		Error *APIError `json:"error"`
 	}
 	if err := json.Unmarshal(reply.Data, &ack); err != nil {
-		return pubAck{}, &OutcomeUnknownError{Op: op, Key: key, Err: fmt.Errorf("%w: %w", errUnparsable, err)}
+		return pubAck{}, &OutcomeUnknownError{Op: op, Key: key, Err: fmt.Errorf("%w: %w", jsclient.ErrUnparsable, err)}
 	}
 	if ack.Error != nil {
-		return pubAck{}, b.withLimit(ack.Error, messageSize(h, value))
+		return pubAck{}, b.withLimit(ack.Error, jsclient.MessageSize(h, value))
 	}
 	if ack.Seq == 0 {
-		return pubAck{}, &OutcomeUnknownError{Op: op, Key: key, Err: errUnparsable}
+		return pubAck{}, &OutcomeUnknownError{Op: op, Key: key, Err: jsclient.ErrUnparsable}
 	}
-	b.api.reach.noteAck(ack.Seq)
+	b.api.Reach.NoteAck(ack.Seq)
 	return ack.pubAck, nil
 }
 
@@ -322,12 +323,12 @@ func (b *Bucket) awaitSendable(ctx context.Context) error {
 	if err := b.awaitLeader(ctx); err != nil {
 		return err
 	}
-	for !b.api.isUrgent(ctx) && b.api.nc.IsReconnecting() { // an urgent message can take a second connection
+	for !b.api.IsUrgent(ctx) && b.api.Conn.IsReconnecting() { // an urgent message can take a second connection
 		if err := b.connected(ctx); err != nil && ctx.Err() != nil {
-			return fmt.Errorf("%w: %s: %w", ErrNotConnected, natsdial.WhyDown(b.api.nc), ctx.Err())
+			return fmt.Errorf("%w: %s: %w", ErrNotConnected, natsdial.WhyDown(b.api.Conn), ctx.Err())
 		}
 	}
-	if !b.api.isUrgent(ctx) && b.api.nc.IsClosed() {
+	if !b.api.IsUrgent(ctx) && b.api.Conn.IsClosed() {
 		return nats.ErrConnectionClosed
 	}
 	return ctx.Err()
@@ -339,15 +340,15 @@ func (b *Bucket) writeRefused(op, key string, err error) error {
 		return err
 	}
 	if isStoreFailure(err) && !b.unreplicated() { // the other replicas may have stored it
-		return &OutcomeUnknownError{Op: op, Key: key, Err: asBucketError(b.name, err)}
+		return &OutcomeUnknownError{Op: op, Key: key, Err: jsclient.AsBucketError(b.name, err)}
 	}
-	switch apiCode(err) {
-	case codeTTLDisabled, codeTTLInvalid:
+	switch jsclient.Code(err) {
+	case jsclient.CodeTTLDisabled, jsclient.CodeTTLInvalid:
 		return &kv.UnsupportedError{Op: op, Setting: "MessageTTL", Detail: fmt.Sprintf("bucket %q, key %q: %v", b.name, key, err)}
-	case codeRollupRefused:
+	case jsclient.CodeRollupRefused:
 		return &kv.UnsupportedError{Op: op, Setting: "Sealed", Detail: fmt.Sprintf("bucket %q refuses purges, use a delete: %v", b.name, err)}
 	}
-	return fmt.Errorf("%s %q: nothing stored: %w", op, key, asBucketError(b.name, err))
+	return fmt.Errorf("%s %q: nothing stored: %w", op, key, jsclient.AsBucketError(b.name, err))
 }
 
 // putHeader returns the headers for o, or nil if there are none.

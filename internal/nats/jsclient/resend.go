@@ -1,4 +1,4 @@
-package natskv
+package jsclient
 
 import (
 	"context"
@@ -19,29 +19,32 @@ import (
 )
 
 const (
-	// resendEvery is the time between copies of an unanswered request. A request sent during an election is never answered.
-	resendEvery = 2 * time.Second
-	// noLeaderPause is the pause after an answer that says there is no leader.
-	noLeaderPause = 250 * time.Millisecond
-	// leaderWait is how long one look for a bucket's leader may take.
-	leaderWait = 4 * time.Second
+	// ResendEvery is the time between copies of an unanswered request. A request sent during an election is never answered.
+	ResendEvery = 2 * time.Second
+	// NoLeaderPause is the pause after an answer that says there is no leader.
+	NoLeaderPause = 250 * time.Millisecond
+	// LeaderWait is how long one look for a bucket's leader may take.
+	LeaderWait = 4 * time.Second
 	// stallWait is when a request for the leader counts as stalled. After moveWait, another server is tried. That is
 	// after the longest ordinary election, and before a watch gives up at bucket.ElectionWait.
 	stallWait, moveWait = 3500 * time.Millisecond, 10 * time.Second
-	// maxBackoff caps the waits that double after each failure.
-	maxBackoff = time.Minute
+	// MaxBackoff caps the waits that double after each failure.
+	MaxBackoff = time.Minute
 
 	codeClusterUnavailable = 10008
 )
 
-var errNoAnswer = errors.New("no answer from JetStream")
+var ErrNoAnswer = errors.New("no answer from JetStream")
 
 var errNoQuorum = errors.New("the bucket has no stream leader in contact with a majority of its replicas")
 
-// resend calls try, and again at each interval, until a call returns a result or ctx ends. Earlier calls keep waiting,
+// leastOverdue is the shortest time after which a write's reply is overdue. A slow link gets up to ResendEvery.
+const leastOverdue = 500 * time.Millisecond
+
+// Resend calls try, and again at each interval, until a call returns a result or ctx ends. Earlier calls keep waiting,
 // so a slow answer is not lost, and no copy is sent while the link is congested.
 // All calls have returned when resend does.
-func resend[T any](ctx context.Context, a api, every time.Duration, try func(context.Context) (T, error)) (T, error) {
+func Resend[T any](ctx context.Context, a API, every time.Duration, try func(context.Context) (T, error)) (T, error) {
 	type result struct {
 		value T
 		err   error
@@ -61,31 +64,31 @@ func resend[T any](ctx context.Context, a api, every time.Duration, try func(con
 	calls.Go(call)
 	next := time.NewTimer(every)
 	defer next.Stop()
-	last := result{err: errNoAnswer}
+	last := result{err: ErrNoAnswer}
 	for {
 		select {
 		case <-next.C:
 			calls.Go(func() {
-				if a.isUrgent(ctx) || a.pingWithin(ctx, resendEvery/2) {
+				if a.IsUrgent(ctx) || a.pingWithin(ctx, ResendEvery/2) {
 					call()
 				}
 			})
 			next.Reset(every)
 		case last = <-results:
-			if !errors.Is(last.err, errNoQuorum) && apiCode(last.err) != codeClusterUnavailable {
-				return last.value, a.withDialFailure(last.err)
+			if !errors.Is(last.err, errNoQuorum) && Code(last.err) != codeClusterUnavailable {
+				return last.value, a.WithDialFailure(last.err)
 			}
-			next.Reset(noLeaderPause)
+			next.Reset(NoLeaderPause)
 		case <-ctx.Done():
-			return last.value, a.withDialFailure(fmt.Errorf("%w: %w", last.err, ctx.Err()))
+			return last.value, a.WithDialFailure(fmt.Errorf("%w: %w", last.err, ctx.Err()))
 		}
 	}
 }
 
-// withDialFailure adds to a timeout why the connection is down, if it is.
-func (a api) withDialFailure(err error) error {
+// WithDialFailure adds to a timeout why the connection is down, if it is.
+func (a API) WithDialFailure(err error) error {
 	if errors.Is(err, context.DeadlineExceeded) {
-		if why := natsdial.Failure(a.nc); why != nil {
+		if why := natsdial.Failure(a.Conn); why != nil {
 			return fmt.Errorf("%w: %v", err, why)
 		}
 	}
@@ -100,15 +103,15 @@ func fromLeader(info *jetstream.StreamInfo) bool {
 	return protocol.LeaderInContact(info.Cluster.Leader != "", silencesOf(info))
 }
 
-// unanimousLeader is leaderOf if the leader is in contact with all replicas, and otherwise "".
-func unanimousLeader(info *jetstream.StreamInfo) string {
+// UnanimousLeader is LeaderOf if the leader is in contact with all replicas, and otherwise "".
+func UnanimousLeader(info *jetstream.StreamInfo) string {
 	if info.Cluster == nil || len(info.Cluster.Replicas) == 0 || len(info.Cluster.Replicas) < info.Config.Replicas-1 {
 		return ""
 	}
 	if slices.Max(silencesOf(info)) > protocol.LeaderLease {
 		return ""
 	}
-	return leaderOf(info)
+	return LeaderOf(info)
 }
 
 // reportOf returns what a stream's info says about other leaders. Only a server that leaves a lost race no other proof
@@ -119,7 +122,7 @@ func reportOf(info *jetstream.StreamInfo) bucket.Report {
 		return bucket.Report{}
 	}
 	r := bucket.Report{
-		Leader: leaderOf(info), Last: info.State.LastSeq, TrustsClock: !serverDeduplicates(&info.Config),
+		Leader: LeaderOf(info), Last: info.State.LastSeq, TrustsClock: !ServerDeduplicates(&info.Config),
 		AllFollowOrStopped: true, LongSilent: true,
 	}
 	for i, silence := range silencesOf(info) {
@@ -153,14 +156,14 @@ func silencesOf(info *jetstream.StreamInfo) (silences []int64) {
 
 // pingWithin reports whether the server answers a ping within d. If it does not, an awaited reply may be queued behind
 // other data on a slow link.
-func (a api) pingWithin(ctx context.Context, d time.Duration) bool {
+func (a API) pingWithin(ctx context.Context, d time.Duration) bool {
 	ctx, cancel := context.WithTimeout(ctx, d)
 	defer cancel()
-	return a.nc.FlushWithContext(ctx) == nil
+	return a.Conn.FlushWithContext(ctx) == nil
 }
 
-// onStall calls f every d until stop is called, except while the link itself is slow or down.
-func (a api) onStall(d time.Duration, f func()) (stop func()) {
+// OnStall calls f every d until stop is called, except while the link itself is slow or down.
+func (a API) OnStall(d time.Duration, f func()) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	t := time.AfterFunc(d/2, func() {
 		for {
@@ -181,16 +184,16 @@ func (a api) onStall(d time.Duration, f func()) (stop func()) {
 	}
 }
 
-// reach records how a bucket's servers have answered lately.
-type reach struct {
-	stalls sync.Map // by scope, the number of consumers given up since one last answered; a narrow scope has more to skip
+// Reach records how a bucket's servers have answered lately.
+type Reach struct {
+	Stalls sync.Map // by scope, the number of consumers given up since one last answered; a narrow scope has more to skip
 
-	imports imports
+	Imports Imports
 
-	// stored is the highest revision that is known to be stored, and acked that of the latest acknowledgement.
-	stored, acked atomic.Uint64
-	// leaderless is when the bucket last seemed to have no leader. It is nil once one has answered.
-	leaderless atomic.Pointer[time.Time]
+	// Stored is the highest revision that is known to be stored, and acked that of the latest acknowledgement.
+	Stored, Acked atomic.Uint64
+	// Leaderless is when the bucket last seemed to have no leader. It is nil once one has answered.
+	Leaderless atomic.Pointer[time.Time]
 
 	mu         sync.Mutex
 	replicated bool
@@ -204,69 +207,69 @@ type reach struct {
 	info       *jetstream.StreamInfo // the leader's last one, without its subjects
 }
 
-func (r *reach) note(info *jetstream.StreamInfo, during bucket.Span) {
+func (r *Reach) note(info *jetstream.StreamInfo, during bucket.Span) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.replicated = info.Config.Replicas > 1
-	r.unanimous = r.unanimous.After(unanimousLeader(info), during)
+	r.unanimous = r.unanimous.After(UnanimousLeader(info), during)
 	r.leading = r.leading.After(reportOf(info), during.Ended)
 	if fromLeader(info) {
-		r.leaderless.Store(nil)
+		r.Leaderless.Store(nil)
 		r.moves, r.cutOff, r.stalled, r.roundTrip = 0, false, bucket.Span{}, during.Ended.Sub(during.Began)
 		r.info = new(*info)
 		r.info.State.Subjects = nil
 	}
 }
 
-func (r *reach) noteStored(revision uint64) {
-	for known := r.stored.Load(); known < revision && !r.stored.CompareAndSwap(known, revision); {
-		known = r.stored.Load()
+func (r *Reach) NoteStored(revision uint64) {
+	for known := r.Stored.Load(); known < revision && !r.Stored.CompareAndSwap(known, revision); {
+		known = r.Stored.Load()
 	}
 }
 
-func (r *reach) noteAck(revision uint64) {
-	r.noteStored(revision)
-	r.acked.Store(revision)
-	r.leaderless.Store(nil)
+func (r *Reach) NoteAck(revision uint64) {
+	r.NoteStored(revision)
+	r.Acked.Store(revision)
+	r.Leaderless.Store(nil)
 }
 
-// noteLeaderless makes writes wait until the leader has answered.
-func (r *reach) noteLeaderless() {
-	if r.isReplicated() {
-		r.leaderless.Store(new(time.Now()))
+// NoteLeaderless makes writes wait until the leader has answered.
+func (r *Reach) NoteLeaderless() {
+	if r.IsReplicated() {
+		r.Leaderless.Store(new(time.Now()))
 	}
 }
 
-// replyPatience returns the time after which the reply to a write is overdue.
-func (r *reach) replyPatience() time.Duration {
+// ReplyPatience returns the time after which the reply to a write is overdue.
+func (r *Reach) ReplyPatience() time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return min(max(leastOverdue, 4*r.roundTrip), resendEvery)
+	return min(max(leastOverdue, 4*r.roundTrip), ResendEvery)
 }
 
-// lastInfo returns the stream's latest info, or nil.
-func (r *reach) lastInfo() *jetstream.StreamInfo {
+// LastInfo returns the stream's latest info, or nil.
+func (r *Reach) LastInfo() *jetstream.StreamInfo {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.info
 }
 
-func (r *reach) noteCommit(revision uint64, sent time.Time) {
+func (r *Reach) NoteCommit(revision uint64, sent time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.leading = r.leading.AfterCommit(revision, sent)
 }
 
-func (r *reach) tenure() bucket.Tenure {
+func (r *Reach) Tenure() bucket.Tenure {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.leading
 }
 
-// mayHaveTwoLeaders reports whether a replica was silent at the last report.
-func (r *reach) mayHaveTwoLeaders() bool { return r.isReplicated() && !r.unanimity().Holds() }
+// MayHaveTwoLeaders reports whether a replica was silent at the last report.
+func (r *Reach) MayHaveTwoLeaders() bool { return r.IsReplicated() && !r.Unanimity().Holds() }
 
-func (r *reach) unanimity() bucket.Unanimity {
+func (r *Reach) Unanimity() bucket.Unanimity {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.unanimous
@@ -277,25 +280,25 @@ func (r *reach) unanimity() bucket.Unanimity {
 //
 // From here an election looks the same, and a move would lose the replies of the writes that have waited for it. So the
 // silence must outlast one. stalled is how long the caller's request has waited since the last call.
-func (a api) tryAnotherServer(ctx context.Context, stream string, stalled time.Duration) {
-	isDue := a.reach.outlastsElection(stalled) || bucket.IsShortLived(ctx) // a command's --timeout may end before that
-	if !isDue || !a.nc.Opts.AllowReconnect || len(a.nc.Servers()) <= 1 {
+func (a API) tryAnotherServer(ctx context.Context, stream string, stalled time.Duration) {
+	isDue := a.Reach.outlastsElection(stalled) || bucket.IsShortLived(ctx) // a command's --timeout may end before that
+	if !isDue || !a.Conn.Opts.AllowReconnect || len(a.Conn.Servers()) <= 1 {
 		return
 	}
 	last, cancel := context.WithTimeout(ctx, stalled/8) // the election may have ended since the last request
 	defer cancel()
 	_, err := a.streamInfoOnce(last, stream, nil)
-	if err != nil && ctx.Err() == nil && a.nc.IsConnected() && a.reach.startMove() {
-		_ = a.nc.ForceReconnect() // fails only on a closed connection
+	if err != nil && ctx.Err() == nil && a.Conn.IsConnected() && a.Reach.startMove() {
+		_ = a.Conn.ForceReconnect() // fails only on a closed connection
 	}
 }
 
 // outlastsElection notes a stalled request, and reports whether the leader has been silent for longer than an election.
-func (r *reach) outlastsElection(stalled time.Duration) bool {
+func (r *Reach) outlastsElection(stalled time.Duration) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := time.Now()
-	if now.Sub(r.stalled.Ended) > maxBackoff {
+	if now.Sub(r.stalled.Ended) > MaxBackoff {
 		r.stalled.Began = now.Add(-stalled)
 	}
 	r.stalled.Ended = now
@@ -303,30 +306,38 @@ func (r *reach) outlastsElection(stalled time.Duration) bool {
 }
 
 // startMove reports whether a move is due, and counts it if so.
-func (r *reach) startMove() bool {
+func (r *Reach) startMove() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !r.replicated && !r.cutOff || time.Since(r.movedAt) < backoff.Double(time.Second, r.moves, maxBackoff) {
+	if !r.replicated && !r.cutOff || time.Since(r.movedAt) < backoff.Double(time.Second, r.moves, MaxBackoff) {
 		return false
 	}
 	r.moves, r.movedAt = r.moves+1, time.Now()
 	return true
 }
 
-func (r *reach) noteCutOff() {
+func (r *Reach) noteCutOff() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.cutOff = true
 }
 
-func (r *reach) isReplicated() bool {
+func (r *Reach) IsReplicated() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.replicated
 }
 
-func (r *reach) movedSince(t time.Time) bool {
+func (r *Reach) movedSince(t time.Time) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.movedAt.After(t)
+}
+
+// LeaderOf identifies the stream's leader and, from nats-server 2.12 on, its term. It is "" for none.
+func LeaderOf(info *jetstream.StreamInfo) string {
+	if c := info.Cluster; c != nil && c.Leader != "" {
+		return fmt.Sprint(c.Leader, " ", c.LeaderSince)
+	}
+	return ""
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/nats/jsclient"
+	"github.com/typedfold/fold/internal/nats/kvstream"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -67,12 +68,12 @@ func (b *Bucket) writeBatch(ctx context.Context, batch kv.Batch) (kv.Version, er
 		return kv.Version{}, nil
 	}
 	lookup := ctx // outlives the deadline of the operation
-	ctx, cancel := b.deadline(ctx)
+	ctx, cancel := b.stream.Deadline(ctx)
 	defer cancel()
 	if err := b.ready(ctx); err != nil {
 		return kv.Version{}, err
 	}
-	if err := b.require(ctx, b.checkAtomicPublish); err != nil {
+	if err := b.stream.Require(ctx, b.checkAtomicPublish); err != nil {
 		return kv.Version{}, err
 	}
 	for i, op := range batch.Ops {
@@ -135,7 +136,7 @@ func (s *batchWrite) isConditional() bool {
 }
 
 func (b *Bucket) refusedBy2120(op string) error {
-	return b.unsupported(op, "ServerVersion", "is served by nats-server 2.12.0, which checks the messages of a batch against the wrong key",
+	return b.stream.Unsupported(op, "ServerVersion", "is served by nats-server 2.12.0, which checks the messages of a batch against the wrong key",
 		"upgrade every nats-server that holds the bucket to 2.12.1 or later")
 }
 
@@ -214,7 +215,7 @@ func isConditional(op *kv.BatchOp) bool {
 func (b *Bucket) checkAtomicPublish(c *jetstream.StreamConfig) error {
 	switch {
 	case c.Mirror != nil:
-		return b.unsupported("write batch", "AtomicPublish", "is a mirror of stream "+c.Mirror.Name, "write batches to the bucket that it mirrors")
+		return b.stream.Unsupported("write batch", "AtomicPublish", "is a mirror of stream "+c.Mirror.Name, "write batches to the bucket that it mirrors")
 	case !c.AllowAtomicPublish:
 		return b.noBatches("write batch", nil)
 	}
@@ -228,7 +229,7 @@ func (b *Bucket) noBatches(op string, cause error) error {
 	}
 	return &kv.UnsupportedError{
 		Op: op, Setting: "AtomicPublish", Detail: detail,
-		Advice: "open the bucket with fold.BucketConfig.TurnOnAtomicPublish, or run " + b.fixCommand("--batches") +
+		Advice: "open the bucket with fold.BucketConfig.TurnOnAtomicPublish, or run " + b.stream.FixCommand("--batches") +
 			"; it needs nats-server 2.12",
 	}
 }
@@ -254,7 +255,7 @@ func (b *Bucket) batchRefused(ctx context.Context, s *batchWrite, err error) (bu
 		// A new leader or a broken connection cancels the attempt, and a read within it does not report that cause.
 		readWasCanceled := errors.Is(err, context.Canceled) && ctx.Err() == nil
 		interrupted := replyIsLost(err) || readWasCanceled
-		if errors.Is(err, errLeaderChanged) || (interrupted && s.call.write.Window > 0) {
+		if errors.Is(err, kvstream.ErrLeaderChanged) || (interrupted && s.call.write.Window > 0) {
 			return bucket.Passing, err
 		}
 		return bucket.Lasting, err
@@ -379,7 +380,7 @@ func (b *Bucket) recheckBatch(ctx context.Context, s *batchWrite) error {
 // recheckMatch returns a *kv.MatchError if the bucket's last revision is not want. An earlier one may be that of a
 // deposed leader, so it needs a sole leader, or a marker that expects it.
 func (b *Bucket) recheckMatch(ctx context.Context, want uint64) error {
-	info, err := b.readSettings(ctx)
+	info, err := b.stream.ReadSettings(ctx)
 	if err != nil {
 		return fmt.Errorf("read the bucket's state after a revision mismatch: %w", err)
 	}
@@ -388,7 +389,7 @@ func (b *Bucket) recheckMatch(ctx context.Context, want uint64) error {
 		return nil
 	}
 	if got < want && info.Config.Replicas > 1 && jsclient.UnanimousLeader(info) == "" && b.takesMarkers() {
-		_, err := b.mark(ctx, 0, nats.Header{headerExpectedLast: {strconv.FormatUint(got, 10)}})
+		_, err := b.mark(ctx, 0, nats.Header{kvstream.HeaderExpectedLast: {strconv.FormatUint(got, 10)}})
 		if err != nil && b.takesMarkers() {
 			return nil
 		}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/nats/jsclient"
+	"github.com/typedfold/fold/internal/nats/kvstream"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -65,19 +66,13 @@ func (o *batchAttempt) lookUp(ctx context.Context, lost error) (last uint64, _ e
 	return 0, lost
 }
 
-// maySkipMessages reports whether the bucket's server may acknowledge a batch of which it has left out a message.
-func (b *Bucket) maySkipMessages() bool {
-	c := &b.settings.Load().Config
-	return c.Replicas <= 1 && jsclient.LevelOfVersion(c.Metadata[jsclient.MetaVersion]) < jsclient.LevelConsumerLimit // that is the level of 2.15
-}
-
 // mayHaveSplit reports whether a part of a batch may be stored, after a storage limit has refused its last message.
 //
 // The bucket's server reports its version in the stream's settings. The cached ones may be from before a downgrade, and
 // new ones from after an upgrade. So both must rule it out.
 func (b *Bucket) mayHaveSplit(ctx context.Context, s *batchWrite, refusal error) bool {
-	before := b.settings.Load()
-	after, err := b.readSettings(ctx)
+	before := b.stream.Settings.Load()
+	after, err := b.stream.ReadSettings(ctx)
 	switch {
 	case err != nil:
 		return true
@@ -87,8 +82,8 @@ func (b *Bucket) mayHaveSplit(ctx context.Context, s *batchWrite, refusal error)
 		return true
 	}
 	// The only operation is refused. But if its fence check ends the stream, a server's restart completes the batch.
-	check, _, err := b.read(ctx, jsclient.MsgGetRequest{LastFor: b.prefix + kv.CheckKey(s.check.key)})
-	return err != nil || check.Seq >= after.State.LastSeq && bytes.Contains(check.Header, []byte(headerBatchID))
+	check, _, err := b.stream.Read(ctx, jsclient.MsgGetRequest{LastFor: b.stream.Prefix + kv.CheckKey(s.check.key)})
+	return err != nil || check.Seq >= after.State.LastSeq && bytes.Contains(check.Header, []byte(kvstream.HeaderBatchID))
 }
 
 // splitsBatches reports whether a stream checks the storage limit of refusal only while it stores a batch.
@@ -101,7 +96,7 @@ func splitsBatches(c *jetstream.StreamConfig, refusal error) bool {
 // stored during a commit, so an operation at its expected revision proves all that follow it. One whose key was written again
 // after the batch needs no proof.
 func (o *batchAttempt) checkNoneSkipped(ctx context.Context, from int, last uint64) error {
-	ctx, cancel := o.b.deadline(ctx)
+	ctx, cancel := o.b.stream.Deadline(ctx)
 	defer cancel()
 	end := len(o.ops) - 1
 	for i := from; i < end; i++ {
@@ -121,12 +116,12 @@ func (o *batchAttempt) checkNoneSkipped(ctx context.Context, from int, last uint
 
 // lastOfKey returns the last message of an operation's key, which is zero if there is none.
 func (o *batchAttempt) lastOfKey(ctx context.Context, index int) (jsclient.StoredMsg, error) {
-	msg, _, err := o.b.read(ctx, jsclient.MsgGetRequest{LastFor: o.b.prefix + o.ops[index].Key})
+	msg, _, err := o.b.stream.Read(ctx, jsclient.MsgGetRequest{LastFor: o.b.stream.Prefix + o.ops[index].Key})
 	return msg, err
 }
 
 // owns reports whether msg is operation index of this batch.
 func (o *batchAttempt) owns(msg jsclient.StoredMsg, index int) bool {
 	h := msg.Headers()
-	return first(h, headerBatchID) == o.id && first(h, headerBatchSeq) == strconv.Itoa(index+1+o.lead)
+	return kvstream.Header(h, kvstream.HeaderBatchID) == o.id && kvstream.Header(h, kvstream.HeaderBatchSeq) == strconv.Itoa(index+1+o.lead)
 }

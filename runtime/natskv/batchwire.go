@@ -14,27 +14,10 @@ import (
 
 	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/nats/jsclient"
+	"github.com/typedfold/fold/internal/nats/kvstream"
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
-)
-
-// Headers of an atomic batch. Its messages share an ID and are numbered from 1. The last one makes the server check and
-// store them all, including these headers.
-const (
-	headerBatchID     = "Nats-Batch-Id"
-	headerBatchSeq    = "Nats-Batch-Sequence"
-	headerBatchCommit = "Nats-Batch-Commit"
-	// headerBatchPlace is ours: "2/5" on the second of five messages. A mirror keeps it, and removes the server's headers.
-	headerBatchPlace   = "Fold-Batch"
-	headerExpectedLast = "Nats-Expected-Last-Sequence"
-	// headerMsgID is the ID by which the server drops duplicates; see call. It also keeps a batch from nats-server
-	// 2.12.0, the only release that refuses this header in a batch. The server that would commit the batch decides, so
-	// the
-	// versions of the others don't matter, nor does a change of the leader.
-	headerMsgID = "Nats-Msg-Id"
-
-	batchCommit = "1"
 )
 
 // repliesPerMessage is the room for replies. The stream sends one, but another subscriber may answer too.
@@ -65,7 +48,7 @@ func (b *Bucket) publishBatch(ctx, lookup context.Context, s *batchWrite) (last 
 	}
 	ctx, stop := b.api.WhileConnected(ctx)
 	defer stop()
-	ctx, stop = b.whileLeading(ctx, s.call.repeatsUntil())
+	ctx, stop = b.stream.WhileLeading(ctx, s.call.repeatsUntil())
 	defer stop()
 	subjects := []string{o.inbox + "*"}
 	for _, m := range o.msgs {
@@ -108,7 +91,7 @@ func (b *Bucket) publishBatch(ctx, lookup context.Context, s *batchWrite) (last 
 	if err == nil {
 		b.api.Reach.NoteAck(last)
 	}
-	if err == nil && b.maySkipMessages() {
+	if err == nil && b.stream.MaySkipMessages() {
 		err = o.checkNoneSkipped(lookup, s.padding, last)
 	}
 	return last, err
@@ -148,25 +131,25 @@ func (o *batchAttempt) message(s *batchWrite, number, carrier int) (string, nats
 		check.set(o.b, h, s.expect[i])
 	}
 	if s.forever {
-		h[headerTTL] = []string{ttlNever}
+		h[kvstream.HeaderTTL] = []string{kvstream.TTLNever}
 	}
 	if s.settled != "" && key == kv.FenceKey(0) {
 		h[headerSettled] = []string{s.settled}
 	}
-	if number == 1 && s.failsOn2120(o.b.settings.Load().Config.Replicas) {
-		h[headerMsgID] = []string{o.id}
+	if number == 1 && s.failsOn2120(o.b.stream.Settings.Load().Config.Replicas) {
+		h[kvstream.HeaderMsgID] = []string{o.id}
 	}
 	if number == 1 {
 		h = s.call.identify(h)
 	}
-	h[headerBatchID] = []string{o.id}
-	h[headerBatchSeq] = []string{strconv.Itoa(number)}
-	h[headerBatchPlace] = []string{strconv.Itoa(number) + "/" + strconv.Itoa(n)}
+	h[kvstream.HeaderBatchID] = []string{o.id}
+	h[kvstream.HeaderBatchSeq] = []string{strconv.Itoa(number)}
+	h[kvstream.HeaderBatchPlace] = []string{strconv.Itoa(number) + "/" + strconv.Itoa(n)}
 	if number == 1 && s.batch.Match != nil {
-		h[headerExpectedLast] = []string{strconv.FormatUint(*s.batch.Match, 10)}
+		h[kvstream.HeaderExpectedLast] = []string{strconv.FormatUint(*s.batch.Match, 10)}
 	}
 	if number == n {
-		h[headerBatchCommit] = []string{batchCommit}
+		h[kvstream.HeaderBatchCommit] = []string{kvstream.BatchCommit}
 	}
 	return key, h, value
 }
@@ -181,7 +164,7 @@ func (b *Bucket) opHeader(op *kv.BatchOp) nats.Header {
 		h = nats.Header{}
 	}
 	if author := b.cfg.Author; author != "" && b.hasRoomFor(jsclient.MessageSize(h, op.Value)+int64(len(author))) {
-		h[headerAuthor] = []string{author}
+		h[kvstream.HeaderAuthor] = []string{author}
 	}
 	return h
 }
@@ -190,8 +173,8 @@ func (b *Bucket) opHeader(op *kv.BatchOp) nats.Header {
 // and of a batch.
 func (b *Bucket) hasRoomFor(size int64) bool {
 	const batchRoom = 192
-	size += idRoom + batchRoom + int64(len(b.prefix))
-	limit := int64(b.settings.Load().Config.MaxMsgSize)
+	size += idRoom + batchRoom + int64(len(b.stream.Prefix))
+	limit := int64(b.stream.Settings.Load().Config.MaxMsgSize)
 	return (limit <= 0 || size <= limit) && size <= b.api.Conn.MaxPayload()
 }
 

@@ -83,7 +83,7 @@ func (b *Bucket) checkBehind(ctx context.Context, req kv.OpenRequest, info *jets
 		}
 		seen.Differs = seen.Differs || found == protocol.SampleDiffers
 	}
-	log, cursor := b.logInfo(info), req.After.Revision()
+	log, cursor := b.stream.LogInfo(info), req.After.Revision()
 	idleFor, reply, idle := b.idle.observe(log, cursor)
 	if idle && !seen.Differs && !time.Now().Before(reply.next) {
 		answer, err := b.askOrigin(ctx, req, info.Config.Mirror)

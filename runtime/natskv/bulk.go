@@ -14,6 +14,7 @@ import (
 	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/fold/bulk"
 	"github.com/typedfold/fold/internal/nats/jsclient"
+	"github.com/typedfold/fold/internal/nats/kvstream"
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -52,7 +53,7 @@ func (l bulkLog) Pipeline(ctx context.Context, ops []kv.BatchOp) ([]bulk.Answer,
 	}
 	ctx, stop := b.api.WhileConnected(ctx)
 	defer stop()
-	ctx, stop = b.whileLeading(ctx, time.Time{})
+	ctx, stop = b.stream.WhileLeading(ctx, time.Time{})
 	defer stop()
 	ctx, stop = natsperm.Watch(ctx, b.api.Conn, append(subjects, p.inbox+"*")...)
 	defer stop()
@@ -97,7 +98,7 @@ func (p *pipeline) checkRefusals(ctx context.Context) {
 		if unchecked != nil && next.Verb != bucket.Done {
 			next = c.step(bucket.Unanswered{})
 		}
-		bounded, cancel := p.b.deadline(ctx)
+		bounded, cancel := p.b.stream.Deadline(ctx)
 		single := &singleWrite{b: p.b, decide: expectAt(op.Key, op.At), expect: op.At.Seq()}
 		v, err := p.b.complete(bounded, c, single, next)
 		cancel()
@@ -107,7 +108,7 @@ func (p *pipeline) checkRefusals(ctx context.Context) {
 
 // admit checks the operations before anything is sent, and returns the bucket to send them to.
 func (l bulkLog) admit(ctx context.Context, ops []kv.BatchOp) (*Bucket, error) {
-	ctx, cancel := l.b.deadline(ctx)
+	ctx, cancel := l.b.stream.Deadline(ctx)
 	defer cancel()
 	switch fence, err := l.b.fenceToExpect(ctx, 0); {
 	case err != nil:
@@ -122,7 +123,7 @@ func (l bulkLog) admit(ctx context.Context, ops []kv.BatchOp) (*Bucket, error) {
 		}
 	}
 	if err == nil {
-		err = b.awaitLeader(ctx)
+		err = b.stream.AwaitLeader(ctx)
 	}
 	return b, err
 }
@@ -208,7 +209,7 @@ func (p *pipeline) record(msg *nats.Msg) {
 	err = json.Unmarshal(msg.Data, &ack)
 	a, op := &p.answers[i], &p.ops[i]
 	switch {
-	case first(msg.Header, "Status") == "503":
+	case kvstream.Header(msg.Header, "Status") == "503":
 		a.Err = p.refused(op, natsperm.NoResponders(p.b.putPrefix+op.Key))
 	case err == nil && ack.Error != nil:
 		a.Err = p.refused(op, ack.Error)

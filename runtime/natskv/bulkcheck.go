@@ -17,13 +17,13 @@ import (
 )
 
 func (l bulkLog) Check(ctx context.Context, ops []kv.BatchOp, atomic bool) error {
-	bounded, cancel := l.b.deadline(ctx)
+	bounded, cancel := l.b.stream.Deadline(ctx)
 	defer cancel()
 	b, err := l.b.writeTarget(bounded)
 	if err != nil {
 		return err
 	}
-	info, err := b.readSettings(bounded)
+	info, err := b.stream.ReadSettings(bounded)
 	if err != nil {
 		return err
 	}
@@ -47,16 +47,16 @@ func (l bulkLog) Check(ctx context.Context, ops []kv.BatchOp, atomic bool) error
 func (l bulkLog) IsFull(err error) bool { return isFull(err) }
 
 func (l bulkLog) Room(ctx context.Context, prefix string) (bulk.Room, error) {
-	ctx, cancel := l.b.deadline(ctx)
+	ctx, cancel := l.b.stream.Deadline(ctx)
 	defer cancel()
 	b, err := l.b.writeTarget(ctx)
 	if err != nil {
 		return bulk.Room{}, err
 	}
-	info, err := b.readSettings(ctx)
+	info, err := b.stream.ReadSettings(ctx)
 	// The answer has up to 100,000 keys, and is smaller than their messages. Keys that it lacks count as not full.
-	if err == nil && info.Config.MaxMsgsPerSubject > 1 && (jsapi.Local(b.api.Conn, info) || b.isSmall(info.State.Bytes)) {
-		info, err = b.api.StreamInfoWith(ctx, b.stream, map[string]string{"subjects_filter": b.prefix + prefix + ">"})
+	if err == nil && info.Config.MaxMsgsPerSubject > 1 && (jsapi.Local(b.api.Conn, info) || b.stream.IsSmall(info.State.Bytes)) {
+		info, err = b.api.StreamInfoWith(ctx, b.stream.Name, map[string]string{"subjects_filter": b.stream.Prefix + prefix + ">"})
 	}
 	if err != nil {
 		return bulk.Room{}, err
@@ -72,7 +72,7 @@ func (l bulkLog) Room(ctx context.Context, prefix string) (bulk.Room, error) {
 		Bytes:    left(info.State.Bytes, info.Config.MaxBytes),
 		Messages: left(info.State.Msgs, info.Config.MaxMsgs),
 		Replaces: func(key string) bool {
-			return history == 1 || history > 1 && int64(info.State.Subjects[b.prefix+key]) >= history
+			return history == 1 || history > 1 && int64(info.State.Subjects[b.stream.Prefix+key]) >= history
 		},
 	}, nil
 }
@@ -82,7 +82,7 @@ func (l bulkLog) IsAccountFull(err error) bool {
 }
 
 func (l bulkLog) AccountRoom(ctx context.Context) (int64, error) {
-	ctx, cancel := l.b.deadline(ctx)
+	ctx, cancel := l.b.stream.Deadline(ctx)
 	defer cancel()
 	b, err := l.b.writeTarget(ctx)
 	if err != nil {
@@ -92,7 +92,7 @@ func (l bulkLog) AccountRoom(ctx context.Context) (int64, error) {
 	if err := b.api.Request(ctx, "INFO", nil, &account); err != nil {
 		return 0, err
 	}
-	return roomInAccount(&account, &b.settings.Load().Config), nil
+	return roomInAccount(&account, &b.stream.Settings.Load().Config), nil
 }
 
 // roomInAccount returns the bytes that a stream can add. The account's use counts every replica. So does its limit,

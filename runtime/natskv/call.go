@@ -14,13 +14,14 @@ import (
 
 	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/nats/jsclient"
+	"github.com/typedfold/fold/internal/nats/kvstream"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
 // This file has the loop of every write. bucket.Write decides each step, and explains why a refusal needs a proof.
 
-// headerCallID is ours. It replaces headerMsgID where the server can't deduplicate, so that a read finds the ID.
+// headerCallID is ours. It replaces kvstream.HeaderMsgID where the server can't deduplicate, so that a read finds the ID.
 const headerCallID = "Fold-Write"
 
 // idRoom is enough for an ID and the headers of a message's conditions, apart from the bucket's name in one of them.
@@ -62,14 +63,14 @@ type call struct {
 // deduplicate is false, the server does not keep the ID.
 func (b *Bucket) newCall(op, key string, size int64, deduplicate bool) *call {
 	c := &call{retries: retries{op: op, key: key}, began: time.Now()}
-	config := &b.settings.Load().Config
-	size += idRoom + int64(len(b.prefix))
+	config := &b.stream.Settings.Load().Config
+	size += idRoom + int64(len(b.stream.Prefix))
 	switch {
 	case config.Replicas <= 1 || config.Mirror != nil:
 	case config.MaxMsgSize > 0 && size > int64(config.MaxMsgSize):
 	case !b.api.Heartbeats && size > b.api.Conn.MaxPayload():
 	case deduplicate && jsclient.ServerDeduplicates(config) && config.Duplicates > 0:
-		c.idHeader, c.id, c.write.Window = headerMsgID, nuid.Next(), config.Duplicates
+		c.idHeader, c.id, c.write.Window = kvstream.HeaderMsgID, nuid.Next(), config.Duplicates
 	default:
 		c.idHeader, c.id = headerCallID, nuid.Next()
 	}
@@ -83,7 +84,7 @@ func (c *call) guard(b *Bucket, ops ...kv.BatchOp) {
 		return
 	}
 	b.mutators.AwaitLostReplies()
-	s := b.settings.Load()
+	s := b.stream.Settings.Load()
 	c.created, c.write.After = s.Created, b.api.Reach.Stored.Load()
 	if c.write.Begins != 0 {
 		c.write.Guarded = c.write.Window
@@ -117,17 +118,17 @@ func (c *call) checkRepeat() error {
 
 // prepareRepeat waits until an attempt may follow a lost one, and returns the context for that attempt.
 func (c *call) prepareRepeat(ctx context.Context, b *Bucket) (context.Context, error) {
-	if err := backoff.Sleep(ctx, backoff.Shorten(backoff.Double(writeWaitFirst, c.sent, jsclient.ResendEvery))); err != nil {
+	if err := backoff.Sleep(ctx, backoff.Shorten(backoff.Double(kvstream.WriteWaitFirst, c.sent, jsclient.ResendEvery))); err != nil {
 		return ctx, err
 	}
 	c.sent++
-	if err := b.askLeader(ctx, time.Now()); err != nil {
+	if err := b.stream.AskLeader(ctx, time.Now()); err != nil {
 		return ctx, err
 	}
-	s := b.settings.Load()
+	s := b.stream.Settings.Load()
 	isSameLog := s.Created.Equal(c.created) && s.State.LastSeq >= c.write.After
 	if !isSameLog || !jsclient.ServerDeduplicates(&s.Config) {
-		return ctx, errLeaderChanged
+		return ctx, kvstream.ErrLeaderChanged
 	}
 	return b.renewFenceRead(ctx)
 }
@@ -147,7 +148,7 @@ func (c *call) identify(h nats.Header) nats.Header {
 
 // owns reports whether a message with these headers is an attempt of the call.
 func (c *call) owns(h nats.Header) bool {
-	return c.id != "" && first(h, c.idHeader) == c.id && first(h, headerCancels) == ""
+	return c.id != "" && kvstream.Header(h, c.idHeader) == c.id && kvstream.Header(h, headerCancels) == ""
 }
 
 func (c *call) step(last bucket.Result) bucket.Action { return c.write.Step(last, time.Since(c.began)) }
@@ -161,7 +162,7 @@ func (b *Bucket) complete(ctx context.Context, c *call, w attempter, next bucket
 		if wasRefused && mayBeLate {
 			mayBeLate = false // once
 			var cancel context.CancelFunc
-			checks, cancel = outlast(ctx, min(leastLate+lateTrips*time.Since(c.began), mostLate))
+			checks, cancel = kvstream.Outlast(ctx, min(leastLate+lateTrips*time.Since(c.began), mostLate))
 			defer cancel()
 		}
 		switch next.Verb {
@@ -195,28 +196,7 @@ func (b *Bucket) complete(ctx context.Context, c *call, w attempter, next bucket
 // checksMayBeLate reports whether the checks of a refusal may outlast the caller's context. One replica needs none, and
 // the deadline of a heartbeat is part of a guarantee.
 func (b *Bucket) checksMayBeLate() bool {
-	return b.settings.Load().Config.Replicas > 1 && !b.api.Heartbeats
-}
-
-// outlast returns a context that ends some time after ctx, for the same reason.
-func outlast(ctx context.Context, by time.Duration) (context.Context, context.CancelFunc) {
-	var later context.Context
-	var cancel context.CancelFunc
-	if deadline, ok := ctx.Deadline(); ok {
-		later, cancel = context.WithDeadline(context.WithoutCancel(ctx), deadline.Add(by))
-	} else {
-		later, cancel = context.WithCancel(context.WithoutCancel(ctx))
-	}
-	stop := context.AfterFunc(ctx, func() {
-		if ctx.Err() == context.Canceled {
-			_ = backoff.Sleep(later, by)
-			cancel()
-		}
-	})
-	return later, func() {
-		stop()
-		cancel()
-	}
+	return b.stream.Settings.Load().Config.Replicas > 1 && !b.api.Heartbeats
 }
 
 func (c *call) send(ctx context.Context, w attempter, newID bool) bucket.Result {
@@ -253,7 +233,7 @@ func (c *call) recheck(ctx context.Context, w attempter, forProof bool) bucket.R
 
 // readRevision finds out whose message is at a revision.
 func (b *Bucket) readRevision(ctx context.Context, c *call, revision uint64) (bucket.Result, error) {
-	msg, found, err := b.readMessage(ctx, jsclient.MsgGetRequest{Seq: revision})
+	msg, found, err := b.stream.ReadMessage(ctx, jsclient.MsgGetRequest{Seq: revision})
 	if err != nil {
 		return bucket.Unanswered{}, err
 	}
@@ -268,7 +248,7 @@ func (b *Bucket) readLeader(ctx context.Context, during bucket.Span, marker uint
 			return bucket.Unanswered{}, err
 		}
 	}
-	sole, err := b.hadSoleLeader(ctx, during)
+	sole, err := b.stream.HadSoleLeader(ctx, during)
 	if err != nil {
 		return bucket.Unanswered{}, err
 	}
@@ -282,7 +262,7 @@ func (b *Bucket) cancel(ctx context.Context, c *call, earlier int, withID bool) 
 	}
 	var h nats.Header
 	if withID {
-		h = nats.Header{headerMsgID: {c.id}, headerCancels: {"1"}}
+		h = nats.Header{kvstream.HeaderMsgID: {c.id}, headerCancels: {"1"}}
 	}
 	ack, err := b.mark(ctx, earlier, h)
 	switch {
@@ -293,7 +273,7 @@ func (b *Bucket) cancel(ctx context.Context, c *call, earlier int, withID bool) 
 	case errors.Is(err, nats.ErrConnectionClosed):
 		return bucket.Unanswered{}, err
 	case isDuplicate(err): // that would last if an older server leads by now
-		info, err := b.readSettings(ctx)
+		info, err := b.stream.ReadSettings(ctx)
 		if err != nil {
 			return bucket.Unanswered{}, err
 		}
@@ -301,7 +281,7 @@ func (b *Bucket) cancel(ctx context.Context, c *call, earlier int, withID bool) 
 			return bucket.Marked{}, nil
 		}
 	}
-	if backoff.Sleep(ctx, backoff.Double(writeWaitFirst, earlier, writeWaitMost)) != nil {
+	if backoff.Sleep(ctx, backoff.Double(kvstream.WriteWaitFirst, earlier, writeWaitMost)) != nil {
 		return bucket.Unanswered{}, fmt.Errorf("%w: %w", ctx.Err(), err)
 	}
 	return bucket.Marked{Again: true}, nil

@@ -15,13 +15,14 @@ import (
 
 	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/nats/jsclient"
+	"github.com/typedfold/fold/internal/nats/kvstream"
 	"github.com/typedfold/fold/internal/nats/natsdial"
 	"github.com/typedfold/fold/internal/sys/backoff"
 )
 
 // ErrNotConnected is returned before Connect, after Shutdown, and when a bucket or watch is opened while the connection
 // is down.
-var ErrNotConnected = errors.New("not connected")
+var ErrNotConnected = kvstream.ErrNotConnected
 
 // ConnectOptions configures a connection. Credentials come from the first of Creds, CredsFile, NKeyFile and URL that
 // has them.

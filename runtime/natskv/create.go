@@ -14,6 +14,7 @@ import (
 
 	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/nats/jsclient"
+	"github.com/typedfold/fold/internal/nats/kvstream"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -26,13 +27,13 @@ func (b *Bucket) create(ctx context.Context) (*jetstream.StreamInfo, error) {
 		return nil, err
 	}
 	// Some providers reply late or in another format. Send the request once more, and let the lookup decide.
-	err := b.api.Request(ctx, "STREAM.CREATE."+b.stream, cfg, new(jetstream.StreamInfo))
+	err := b.api.Request(ctx, "STREAM.CREATE."+b.stream.Name, cfg, new(jetstream.StreamInfo))
 	if jsclient.Code(err) == jsclient.CodeConsumerLimit { // the account has a lower limit, which replaces the server's default too
 		cfg.MaxConsumers = -1
-		err = b.api.Request(ctx, "STREAM.CREATE."+b.stream, cfg, new(jetstream.StreamInfo))
+		err = b.api.Request(ctx, "STREAM.CREATE."+b.stream.Name, cfg, new(jetstream.StreamInfo))
 	}
 	if ctx.Err() == nil && (errors.Is(err, jsclient.ErrUnparsable) || jsclient.IsNoAnswer(err)) {
-		err = b.api.Request(ctx, "STREAM.CREATE."+b.stream, cfg, nil)
+		err = b.api.Request(ctx, "STREAM.CREATE."+b.stream.Name, cfg, nil)
 	}
 	created := err == nil
 	if errors.Is(err, jsclient.ErrUnparsable) {
@@ -41,10 +42,10 @@ func (b *Bucket) create(ctx context.Context) (*jetstream.StreamInfo, error) {
 	if err != nil && !isAlreadyThere(err) {
 		return nil, b.createRefused(err)
 	}
-	info, lookup := b.api.StreamInfo(ctx, b.stream)
+	info, lookup := b.api.StreamInfo(ctx, b.stream.Name)
 	// In a cluster, a server that has not applied the creation yet can answer the lookup.
 	for until := time.Now().Add(jsclient.LeaderWait); created && jsclient.Code(lookup) == jsclient.CodeStreamNotFound && time.Now().Before(until) && backoff.Sleep(ctx, jsclient.NoLeaderPause) == nil; {
-		info, lookup = b.api.StreamInfo(ctx, b.stream)
+		info, lookup = b.api.StreamInfo(ctx, b.stream.Name)
 	}
 	if lookup != nil && err != nil {
 		return nil, errors.Join(b.createRefused(err), lookup)
@@ -62,7 +63,7 @@ func (b *Bucket) awaitReplicas(ctx context.Context, info *jetstream.StreamInfo) 
 	defer cancel()
 	missing := func(r *jetstream.PeerInfo) bool { return r.Offline || !r.Current }
 	for info != nil && info.Cluster != nil && slices.ContainsFunc(info.Cluster.Replicas, missing) && backoff.Sleep(ctx, 50*time.Millisecond) == nil {
-		info, _ = b.api.StreamInfo(ctx, b.stream) // the bucket exists either way
+		info, _ = b.api.StreamInfo(ctx, b.stream.Name) // the bucket exists either way
 	}
 }
 
@@ -95,7 +96,7 @@ func (b *Bucket) enableAtomicPublish(ctx context.Context, info *jetstream.Stream
 		return nil, &kv.UnsupportedError{Op: "turn on atomic publish", Setting: "AtomicPublish", Detail: "the server has no atomic publish; it needs nats-server 2.12"}
 	}
 	if jsapi.EditChangesCreated(info) {
-		command := b.api.CheckCommand(b.stream, "--fix", "--yes", "--batches")
+		command := b.api.CheckCommand(b.stream.Name, "--fix", "--yes", "--batches")
 		return nil, &kv.UnsupportedError{
 			Op: "turn on atomic publish", Setting: "ServerVersion", Detail: jsapi.EditRisk,
 			Advice: "upgrade the server; or run " + command + ", and adopt-log --fleet after that restart",
@@ -104,18 +105,18 @@ func (b *Bucket) enableAtomicPublish(ctx context.Context, info *jetstream.Stream
 	var reply struct {
 		Config map[string]json.RawMessage `json:"config"`
 	}
-	err := b.api.Request(ctx, "STREAM.INFO."+b.stream, nil, &reply)
+	err := b.api.Request(ctx, "STREAM.INFO."+b.stream.Name, nil, &reply)
 	if err == nil && reply.Config == nil {
 		err = fmt.Errorf("%w: the stream's information has no configuration", jsclient.ErrUnparsable)
 	}
 	if err == nil {
 		reply.Config["allow_atomic"] = json.RawMessage("true")
-		err = b.api.Request(ctx, "STREAM.UPDATE."+b.stream, reply.Config, nil)
+		err = b.api.Request(ctx, "STREAM.UPDATE."+b.stream.Name, reply.Config, nil)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("turn on atomic publish: %w", err)
 	}
-	return b.api.StreamInfo(ctx, b.stream)
+	return b.api.StreamInfo(ctx, b.stream.Name)
 }
 
 // isAlreadyThere reports whether the bucket may exist despite a create error: the name is in use with other settings,
@@ -127,7 +128,7 @@ func isAlreadyThere(err error) bool {
 
 func (b *Bucket) createRefused(err error) error {
 	if jsclient.Code(err) == jsclient.CodeMaxBytesRequired {
-		return b.unsupported("create bucket", "MaxBytes", "needs a size limit in this account: "+err.Error(), "set fold.BucketConfig.MaxBytes")
+		return b.stream.Unsupported("create bucket", "MaxBytes", "needs a size limit in this account: "+err.Error(), "set fold.BucketConfig.MaxBytes")
 	}
 	return fmt.Errorf("create: %w", err)
 }
@@ -157,7 +158,7 @@ func differences(cfg BucketConfig, want, have jetstream.StreamConfig) []Differen
 	add("Replicas", want.Replicas, have.Replicas)
 	add("Placement", placement(want.Placement), placement(have.Placement))
 	add("Compression", want.Compression, have.Compression)
-	add("MarkerTTL", want.SubjectDeleteMarkerTTL, markerLife(&have))
+	add("MarkerTTL", want.SubjectDeleteMarkerTTL, kvstream.MarkerLife(&have))
 	add("Sealed", cfg.Sealed, have.DenyPurge && have.DenyDelete && !have.AllowRollup)
 	switchDiffers := func(setting string, s Switch, have bool) {
 		if s == Off && have || s == Required && !have {
@@ -186,12 +187,12 @@ func (b *Bucket) Creator() func(context.Context) error {
 }
 
 func (b *Bucket) createIfAbsent(ctx context.Context) error {
-	if s := b.settings.Load(); s != nil && (s.Config.Mirror != nil || len(s.Config.Sources) > 0) {
+	if s := b.stream.Settings.Load(); s != nil && (s.Config.Mirror != nil || len(s.Config.Sources) > 0) {
 		return errors.New("it copied other streams, which a new bucket would not")
 	}
-	ctx, cancel := b.deadline(ctx)
+	ctx, cancel := b.stream.Deadline(ctx)
 	defer cancel()
-	_, err := b.api.StreamInfo(ctx, b.stream)
+	_, err := b.api.StreamInfo(ctx, b.stream.Name)
 	if jsclient.Code(err) == jsclient.CodeStreamNotFound {
 		_, err = b.create(ctx)
 	}

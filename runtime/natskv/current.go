@@ -12,6 +12,7 @@ import (
 
 	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/nats/jsclient"
+	"github.com/typedfold/fold/internal/nats/kvstream"
 	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
@@ -28,9 +29,6 @@ import (
 
 // headerCancels is ours, on a marker that has taken the ID of a call.
 const headerCancels = "Fold-Cancels"
-
-// silenceLife is how long a replica that was silent counts as silent, before the stream's info is read again.
-const silenceLife = time.Second
 
 var errNotConfirmed = errors.New("the stream leader has not confirmed it")
 
@@ -51,33 +49,21 @@ type keyRead struct {
 
 func (b *Bucket) readKey(ctx context.Context, key string) (keyRead, error) {
 	began := time.Now()
-	msg, _, err := b.readMessage(ctx, jsclient.MsgGetRequest{LastFor: b.prefix + key})
+	msg, _, err := b.stream.ReadMessage(ctx, jsclient.MsgGetRequest{LastFor: b.stream.Prefix + key})
 	return keyRead{key: key, msg: msg, during: bucket.Since(began)}, err
-}
-
-// readMessage reads a message for a write, so it tries again when the connection moves to another server.
-func (b *Bucket) readMessage(ctx context.Context, req jsclient.MsgGetRequest) (msg jsclient.StoredMsg, found bool, err error) {
-	msg, found, err = b.read(ctx, req)
-	for b.readAgain(ctx, err) {
-		msg, found, err = b.read(ctx, req)
-	}
-	if err != nil {
-		return msg, false, jsclient.AsBucketError(b.name, err)
-	}
-	return msg, found, nil
 }
 
 // ConfirmEntry returns read if that result of [Bucket.Entry] was current, and otherwise a later one. A mirror asks its
 // origin, or stands in for one that can't be read. It is for the packages of this module.
 func (b *Bucket) ConfirmEntry(ctx context.Context, key string, read kv.Entry, during bucket.Span) (kv.Entry, error) {
-	ctx, cancel := b.deadline(ctx)
+	ctx, cancel := b.stream.Deadline(ctx)
 	defer cancel()
 	origin, err := b.writeTarget(ctx)
 	now := keyRead{key: key, msg: jsclient.StoredMsg{Seq: read.Version.Seq()}, during: during}
-	isMirror := err == nil && origin.settings.Load().Config.Mirror != nil
+	isMirror := err == nil && origin.stream.Settings.Load().Config.Mirror != nil
 	// The origin's next heartbeat is up to a second away. Only an absent row, or this client's own write, is worth that.
-	if isMirror && (now.msg.Seq == 0 || read.IsTombstone() || origin.lacksOwnWrite(ctx)) {
-		err = origin.awaitOrigin(ctx, during.Began)
+	if isMirror && (now.msg.Seq == 0 || read.IsTombstone() || origin.stream.LacksOwnWrite(ctx)) {
+		err = origin.stream.AwaitOrigin(ctx, during.Began)
 	}
 	if err == nil && (origin != b || isMirror) {
 		now, err = origin.readKey(ctx, key)
@@ -93,13 +79,13 @@ func (b *Bucket) ConfirmEntry(ctx context.Context, key string, read kv.Entry, du
 	case now.msg.Seq == 0:
 		return kv.Entry{}, nil
 	}
-	u, err := origin.decodeStored(now.msg)
+	u, err := origin.stream.DecodeStored(now.msg)
 	return kv.Entry{Update: u}, err
 }
 
 // confirm returns read as current, or a later read that is.
 func (b *Bucket) confirm(ctx context.Context, read keyRead) (_ keyRead, err error) {
-	if read.current, err = b.hadSoleLeader(ctx, read.during); read.current || err != nil {
+	if read.current, err = b.stream.HadSoleLeader(ctx, read.during); read.current || err != nil {
 		return read, err
 	}
 	if b.api.Reach.Tenure().MayCover(read.during) && b.takesMarkers() {
@@ -131,7 +117,7 @@ func (b *Bucket) proveTenure(ctx context.Context) (keyRead, error) {
 
 // extendTenure asks the leader whether it has a marker that was sent no earlier than the time sent.
 func (b *Bucket) extendTenure(ctx context.Context, marker uint64, sent time.Time) error {
-	_, err := b.readSettings(ctx)
+	_, err := b.stream.ReadSettings(ctx)
 	if err == nil {
 		b.api.Reach.NoteCommit(marker, sent)
 	}
@@ -148,7 +134,7 @@ func (b *Bucket) confirmKey(ctx context.Context, read keyRead) (_ keyRead, err e
 	var marker uint64 // any message after it was written during this call
 	for attempt := range writeAttempts {
 		if attempt > 0 {
-			if read.current, err = b.hadSoleLeader(ctx, read.during); read.current || err != nil {
+			if read.current, err = b.stream.HadSoleLeader(ctx, read.during); read.current || err != nil {
 				return read, err
 			}
 		}
@@ -165,7 +151,7 @@ func (b *Bucket) confirmKey(ctx context.Context, read keyRead) (_ keyRead, err e
 			}
 		}
 		if attempt > 0 { // the markers of several callers can refuse each other
-			pause := backoff.Shorten(backoff.Double(writeWaitFirst, attempt, writeWaitMost))
+			pause := backoff.Shorten(backoff.Double(kvstream.WriteWaitFirst, attempt, writeWaitMost))
 			if err := backoff.Sleep(ctx, pause); err != nil {
 				return read, err
 			}
@@ -191,7 +177,7 @@ func (b *Bucket) confirmKey(ctx context.Context, read keyRead) (_ keyRead, err e
 
 // lacksKey reports whether a leader that is in contact with its majority has no message on the key.
 func (b *Bucket) lacksKey(ctx context.Context, key string) (bool, error) {
-	info, err := b.api.StreamInfoWith(ctx, b.stream, map[string]string{"subjects_filter": b.prefix + key})
+	info, err := b.api.StreamInfoWith(ctx, b.stream.Name, map[string]string{"subjects_filter": b.stream.Prefix + key})
 	if err != nil {
 		return false, jsclient.AsBucketError(b.name, err)
 	}
@@ -201,39 +187,14 @@ func (b *Bucket) lacksKey(ctx context.Context, key string) (bool, error) {
 // expectation returns the headers of a message that is stored only if the key is still as it was read.
 func (b *Bucket) expectation(read keyRead) nats.Header {
 	return nats.Header{
-		headerExpectedSeq: {strconv.FormatUint(read.msg.Seq, 10)},
-		headerExpectedOf:  {b.prefix + read.key},
+		kvstream.HeaderExpectedSeq: {strconv.FormatUint(read.msg.Seq, 10)},
+		kvstream.HeaderExpectedOf:  {b.stream.Prefix + read.key},
 	}
 }
 
 // provesKeys reports whether a marker can expect the revision of another key, which needs nats-server 2.11.
 func (b *Bucket) provesKeys() bool {
-	return b.takesMarkers() && jsclient.LevelOfVersion(b.settings.Load().Config.Metadata[jsclient.MetaVersion]) >= jsclient.LevelMessageTTL
-}
-
-// hadSoleLeader reports whether no deposed leader can have answered during a span. It reads the stream's info, unless
-// another caller has done so since.
-//
-// The info of a mirror whose origin can't be read says nothing about the origin's leader, so that one is trusted.
-func (b *Bucket) hadSoleLeader(ctx context.Context, during bucket.Span) (bool, error) {
-	unanimity, settings := b.api.Reach.Unanimity(), b.settings.Load()
-	if b.unreplicated() || settings.Config.Mirror != nil {
-		return true, nil
-	}
-	if unanimity.Covers(during) || b.api.Reach.Tenure().Covers(during) {
-		return true, nil
-	}
-	if settings.Config.Replicas > 1 && !unanimity.MayCover(during) && time.Since(settings.read) < silenceLife {
-		return false, nil
-	}
-	info, err := b.readSettings(ctx)
-	switch {
-	case err == nil:
-		return info.Config.Replicas <= 1 || b.api.Reach.Unanimity().Covers(during), nil
-	case b.settings.Load().Config.Replicas <= 1 && !b.api.Reach.IsReplicated(): // nothing says that it has gained any
-		return true, nil
-	}
-	return false, err
+	return b.takesMarkers() && jsclient.LevelOfVersion(b.stream.Settings.Load().Config.Metadata[jsclient.MetaVersion]) >= jsclient.LevelMessageTTL
 }
 
 func unconfirmed(op, key string, err error) error {
@@ -246,13 +207,13 @@ func unconfirmed(op, key string, err error) error {
 
 // ConfirmLeader stores a delete marker on a reserved key if the bucket is replicated. See kv.LeaderConfirmer.
 func (b *Bucket) ConfirmLeader(ctx context.Context) error {
-	ctx, cancel := b.deadline(ctx)
+	ctx, cancel := b.stream.Deadline(ctx)
 	defer cancel()
 	b, err := b.writeTarget(ctx)
-	if err != nil || b.unreplicated() {
+	if err != nil || b.stream.Unreplicated() {
 		return err
 	}
-	info, err := b.readSettings(ctx)
+	info, err := b.stream.ReadSettings(ctx)
 	if err == nil && info.Config.Replicas > 1 {
 		_, err = b.storeProof(ctx)
 	}
@@ -271,7 +232,7 @@ func (b *Bucket) storeProof(ctx context.Context) (uint64, error) {
 	_, h := deleteHeader(false)
 	v, err := b.writeCheck(ctx, "confirm leader", nil, h, 0)
 	if b.noteMarkerRefused(err) {
-		if _, lookup := b.readSettings(ctx); lookup == nil {
+		if _, lookup := b.stream.ReadSettings(ctx); lookup == nil {
 			return 0, nil
 		}
 	}
@@ -294,8 +255,8 @@ func (b *Bucket) mark(ctx context.Context, attempt int, further nats.Header) (pu
 // takesMarkers reports whether to send a marker. A side bucket gets none, since nodes count its keys.
 func (b *Bucket) takesMarkers() bool {
 	refused := b.markerRefused.Load()
-	isSide := b.api.Heartbeats || side.Describes(b.settings.Load().Config.Description)
-	return !isSide && (refused == nil || time.Since(*refused) > settingsLife)
+	isSide := b.api.Heartbeats || side.Describes(b.stream.Settings.Load().Config.Description)
+	return !isSide && (refused == nil || time.Since(*refused) > kvstream.SettingsLife)
 }
 
 // noteMarkerRefused reports whether the error of a marker will last, as in a full bucket or without the permission.
@@ -319,8 +280,8 @@ func (b *Bucket) writeCheck(
 		v, err := b.writeAs(try, &call{retries: retries{op: op, key: key}, began: time.Now()}, marker)
 		cancel()
 		lost := errors.Is(err, context.DeadlineExceeded) || errors.Is(err, nats.ErrDisconnected) ||
-			errors.Is(err, errLeaderChanged)
-		if !lost || backoff.Sleep(ctx, writeWaitFirst) != nil {
+			errors.Is(err, kvstream.ErrLeaderChanged)
+		if !lost || backoff.Sleep(ctx, kvstream.WriteWaitFirst) != nil {
 			return v, err
 		}
 	}

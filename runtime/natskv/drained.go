@@ -7,6 +7,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/nats/jsapi"
+	"github.com/typedfold/fold/internal/nats/kvstream"
 )
 
 // This file finds the moments at which the consumer had nothing left to deliver, for kv.Delivery.Drained. Package settle takes
@@ -62,7 +63,7 @@ func (w *watch) noteReachedLocked() {
 func (w *watch) noteLeader(info *jetstream.StreamInfo) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if c := &w.in.replica; c.due && c.reachedAt != 0 && max(nanos(info.TimeStamp), 1) >= c.reachedAt {
+	if c := &w.in.replica; c.due && c.reachedAt != 0 && max(kvstream.Nanos(info.TimeStamp), 1) >= c.reachedAt {
 		*c = replicaCheck{floor: info.State.LastSeq}
 		w.requestDrainedLocked()
 	}

@@ -5,7 +5,6 @@ import (
 	"fmt"
 
 	"github.com/typedfold/fold/internal/bucket"
-	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/runtime/kv"
@@ -83,25 +82,3 @@ func (e *lostError) Is(target error) bool {
 }
 
 func (e *lostError) Unwrap() error { return e.err }
-
-// fixCommand returns the command that gives the bucket a setting, in backquotes.
-func (b *Bucket) fixCommand(flag string) string {
-	return b.api.CheckCommand(b.stream, "--fix", flag) + b.createKeyValueWarning()
-}
-
-// editWarning returns a clause for a hint that edits the bucket with another tool, which does not warn as fold does.
-func (b *Bucket) editWarning() string {
-	if s := b.settings.Load(); s == nil || !jsapi.EditChangesCreated(s.StreamInfo) {
-		return ""
-	}
-	return "; upgrade the server first, since " + jsapi.EditRisk
-}
-
-// createKeyValueWarning returns a clause for a hint that changes the bucket's settings. It is empty for a bucket with batches,
-// for which CreateKeyValue of nats.go fails already.
-func (b *Bucket) createKeyValueWarning() string {
-	if s := b.settings.Load(); s != nil && s.Config.AllowAtomicPublish {
-		return ""
-	}
-	return " (a service that calls CreateKeyValue with the old settings will then not start, so have it call KeyValue)"
-}

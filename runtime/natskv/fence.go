@@ -14,15 +14,13 @@ import (
 
 	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/nats/jsclient"
+	"github.com/typedfold/fold/internal/nats/kvstream"
 	"github.com/typedfold/fold/internal/sys/jitter"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
 var _ kv.Fencer = (*Bucket)(nil)
-
-// ttlNever exempts a message from the bucket's max age.
-const ttlNever = "never"
 
 // proofValue is the value written to check keys. It is never read.
 var proofValue = []byte("0")
@@ -70,10 +68,10 @@ func (c fenceCheck) header(b *Bucket, h nats.Header, expect uint64) nats.Header 
 func (c fenceCheck) set(b *Bucket, h nats.Header, expect uint64) {
 	switch {
 	case c.enabled():
-		h[headerExpectedSeq] = []string{strconv.FormatUint(c.expect, 10)}
-		h[headerExpectedOf] = []string{b.prefix + kv.FenceKey(c.key)}
+		h[kvstream.HeaderExpectedSeq] = []string{strconv.FormatUint(c.expect, 10)}
+		h[kvstream.HeaderExpectedOf] = []string{b.stream.Prefix + kv.FenceKey(c.key)}
 	case expect != expectAny:
-		h[headerExpectedSeq] = []string{strconv.FormatUint(expect, 10)}
+		h[kvstream.HeaderExpectedSeq] = []string{strconv.FormatUint(expect, 10)}
 	}
 }
 
@@ -136,7 +134,7 @@ func (b *Bucket) installFence(ctx context.Context, token string, after *uint64, 
 		return kv.Version{}, err
 	}
 	lookup := ctx
-	ctx, cancel := b.deadline(ctx)
+	ctx, cancel := b.stream.Deadline(ctx)
 	defer cancel()
 	stored, err := b.readStoredFence(ctx)
 	if err != nil {
@@ -187,12 +185,12 @@ func (b *Bucket) fenceLimitError(err error) error {
 	no := &kv.UnsupportedError{Op: "fence", Detail: fmt.Sprintf("bucket %q has no room for the record's %d messages: %s", b.name, protocol.FenceKeys, api.Description)}
 	switch full := api.ErrCode == jsclient.CodeStoreFailed; {
 	case api.ErrCode == jsclient.CodeMessageTooLarge:
-		no.Setting, no.Advice = "MaxValueSize", "allow values of 1024 bytes or more: run "+b.fixCommand("--max-value-size 1024")
+		no.Setting, no.Advice = "MaxValueSize", "allow values of 1024 bytes or more: run "+b.stream.FixCommand("--max-value-size 1024")
 	case full && strings.Contains(api.Description, "maximum bytes"):
-		no.Setting, no.Advice = "MaxBytes", fmt.Sprintf("delete rows and run `nats kv compact %s`, or raise the limit that %s shows, by adding --fix and a larger --max-bytes", b.name, b.api.CheckCommand(b.stream))
+		no.Setting, no.Advice = "MaxBytes", fmt.Sprintf("delete rows and run `nats kv compact %s`, or raise the limit that %s shows, by adding --fix and a larger --max-bytes", b.name, b.api.CheckCommand(b.stream.Name))
 	case full && strings.Contains(api.Description, "maximum messages"):
-		no.Setting, no.Advice = "MaxMsgs", fmt.Sprintf("delete rows and run `nats kv compact %s`, or remove the limit: `nats stream edit %s --max-msgs=-1`", b.name, b.stream)
-		no.Advice += b.editWarning()
+		no.Setting, no.Advice = "MaxMsgs", fmt.Sprintf("delete rows and run `nats kv compact %s`, or remove the limit: `nats stream edit %s --max-msgs=-1`", b.name, b.stream.Name)
+		no.Advice += b.stream.EditWarning()
 	default:
 		return err
 	}
@@ -202,28 +200,28 @@ func (b *Bucket) fenceLimitError(err error) error {
 // checkFenceable returns an error if the bucket could lose its fence record or cannot store it atomically.
 func (b *Bucket) checkFenceable(c *jetstream.StreamConfig) error {
 	refuse := func(setting, detail, advice string) error {
-		return b.unsupported("fence", setting, detail, advice)
+		return b.stream.Unsupported("fence", setting, detail, advice)
 	}
 	switch {
 	case c.Mirror != nil:
 		return refuse("Mirror", "is a mirror of stream "+c.Mirror.Name, "fence the bucket that it mirrors")
 	case len(c.Sources) > 0:
 		return refuse("Sources", "sources messages from other streams, which bypass the fence",
-			"run `nats stream edit "+b.stream+" --interactive` and remove its sources"+b.editWarning())
+			"run `nats stream edit "+b.stream.Name+" --interactive` and remove its sources"+b.stream.EditWarning())
 	case c.Retention != jetstream.LimitsPolicy:
 		return refuse("Retention", fmt.Sprintf("has retention %v, which removes consumed messages", c.Retention), "re-create the bucket with the retention \"limits\"")
 	case !c.AllowAtomicPublish:
 		return b.noBatches("fence", nil)
 	case c.MaxAge > 0 && !c.AllowMsgTTL:
 		return refuse("MessageTTL", fmt.Sprintf("would lose its fence record after %v", c.MaxAge), b.keepRecordAdvice())
-	case discardsOld(c):
+	case kvstream.DiscardsOld(c):
 		return refuse("DiscardOld", fmt.Sprintf("discards its oldest messages at %d bytes or %d messages, its fence record among them", c.MaxBytes, c.MaxMsgs),
-			"run "+b.fixCommand("--discard new")+", or set no limit")
+			"run "+b.stream.FixCommand("--discard new")+", or set no limit")
 	case c.DiscardNewPerSubject:
 		return refuse("DiscardNewPerSubject", "rejects updates to existing keys, so its fence could never be replaced",
 			"re-create the bucket without discard-new-per-subject")
 	}
-	return b.checkKeyStored(c, kv.FenceKey(0))
+	return b.stream.CheckKeyStored(c, kv.FenceKey(0))
 }
 
 // checkOutlivesRestart returns an error if a restart of the server could remove the record. When it opens a file store, the
@@ -233,11 +231,11 @@ func (b *Bucket) checkOutlivesRestart(c *jetstream.StreamConfig) error {
 		return nil
 	}
 	detail := fmt.Sprintf("has a max age of %v and no age-out markers, so a restart of nats-server would remove its fence record", c.MaxAge)
-	return b.unsupported("fence", "MarkerTTL", detail, b.keepRecordAdvice())
+	return b.stream.Unsupported("fence", "MarkerTTL", detail, b.keepRecordAdvice())
 }
 
 func (b *Bucket) keepRecordAdvice() string {
-	return "run " + b.fixCommand("--marker-ttl 1s") + ", or create the bucket with fold.BucketConfig.MarkerTTL; or set no max age"
+	return "run " + b.stream.FixCommand("--marker-ttl 1s") + ", or create the bucket with fold.BucketConfig.MarkerTTL; or set no max age"
 }
 
 // CheckFence returns a *kv.UnsupportedError if the bucket's present settings can't keep a fencing token. It also returns an
@@ -251,7 +249,7 @@ func (b *Bucket) CheckFence(ctx context.Context) error {
 	if err := cmp.Or(b.checkFenceable(config), b.checkOutlivesRestart(config)); err != nil {
 		return err
 	}
-	if config.MaxAge > 0 && stored.msg.Seq != 0 && first(stored.header, headerTTL) != ttlNever {
+	if config.MaxAge > 0 && stored.msg.Seq != 0 && kvstream.Header(stored.header, kvstream.HeaderTTL) != kvstream.TTLNever {
 		return fmt.Errorf("bucket %q: %w", b.name, bucket.ErrAgesOut)
 	}
 	return nil
@@ -263,7 +261,7 @@ func (b *Bucket) ProveFence(ctx context.Context, revision uint64) (kv.Version, e
 	if revision == 0 {
 		return kv.Version{}, errors.New("prove fence: no revision")
 	}
-	ctx, cancel := b.deadline(ctx)
+	ctx, cancel := b.stream.Deadline(ctx)
 	defer cancel()
 	b, err := b.writeTarget(ctx)
 	if err != nil {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/nats/jsclient"
+	"github.com/typedfold/fold/internal/nats/kvstream"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -32,16 +33,16 @@ func (b *Bucket) fenceToExpect(ctx context.Context, fence uint64) (uint64, error
 	if !read.SlowLink {
 		return fence, nil
 	}
-	ctx, cancel := b.deadline(ctx)
+	ctx, cancel := b.stream.Deadline(ctx)
 	defer cancel()
 	b, err := b.writeTarget(ctx)
-	if err == nil && b.recentSettings() == nil {
-		_, err = b.readSettings(ctx)
+	if err == nil && b.stream.RecentSettings() == nil {
+		_, err = b.stream.ReadSettings(ctx)
 	}
 	if err != nil {
 		return 0, fmt.Errorf("nothing stored: %w", err)
 	}
-	if !b.settings.Load().Config.AllowAtomicPublish { // it can't be fenced, and nats-server 2.10 would check the row's key instead
+	if !b.stream.Settings.Load().Config.AllowAtomicPublish { // it can't be fenced, and nats-server 2.10 would check the row's key instead
 		return fence, nil
 	}
 	return noRecord, nil
@@ -78,17 +79,17 @@ type storedFence struct {
 }
 
 func (b *Bucket) readStoredFence(ctx context.Context) (s storedFence, err error) {
-	ctx, cancel := b.deadline(ctx)
+	ctx, cancel := b.stream.Deadline(ctx)
 	defer cancel()
 	if err := b.ready(ctx); err != nil {
 		return s, err
 	}
-	s.msg, _, err = b.readMessage(ctx, jsclient.MsgGetRequest{LastFor: b.prefix + kv.FenceKey(0)})
+	s.msg, _, err = b.stream.ReadMessage(ctx, jsclient.MsgGetRequest{LastFor: b.stream.Prefix + kv.FenceKey(0)})
 	if err != nil {
 		return s, err
 	}
 	s.header = s.msg.Headers() // without headers it counts as a first record
-	s.info, err = b.readSettings(ctx)
+	s.info, err = b.stream.ReadSettings(ctx)
 	return s, err
 }
 
@@ -98,7 +99,7 @@ func (s storedFence) settled() (last uint64, remaining time.Duration) {
 	if s.msg.Seq != 0 {
 		record.Age = s.info.TimeStamp.Sub(s.msg.Time)
 	}
-	last, err := strconv.ParseUint(first(s.header, headerSettled), 10, 64)
+	last, err := strconv.ParseUint(kvstream.Header(s.header, headerSettled), 10, 64)
 	record.Settled = err == nil
 	if !record.Settled {
 		last = s.info.State.LastSeq
@@ -132,7 +133,7 @@ func (b *Bucket) settleFence(ctx context.Context) (uint64, error) {
 	if err := b.ConfirmLeader(ctx); err != nil {
 		return 0, err
 	}
-	info, err := b.readSettings(ctx)
+	info, err := b.stream.ReadSettings(ctx)
 	if err != nil {
 		return 0, err
 	}

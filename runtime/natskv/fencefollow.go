@@ -8,6 +8,7 @@ import (
 	"strconv"
 
 	"github.com/typedfold/fold/internal/nats/jsclient"
+	"github.com/typedfold/fold/internal/nats/kvstream"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -21,7 +22,7 @@ const followTries = 3
 
 // writeFencedCAS writes on condition of both the key's revision and the fence record.
 func (b *Bucket) writeFencedCAS(ctx context.Context, name string, op kv.BatchOp, fence uint64) (kv.Version, error) {
-	bounded, cancel := b.deadline(ctx)
+	bounded, cancel := b.stream.Deadline(ctx)
 	defer cancel()
 	b, err := b.admit(bounded, &op)
 	if err != nil {
@@ -48,12 +49,12 @@ func (b *Bucket) writeAtTail(ctx context.Context, name string, op kv.BatchOp, fe
 	if fence == noRecord {
 		return kv.Version{}, true, nil
 	}
-	if b.recentSettings() == nil { // the bucket may have gained or lost replicas
-		if _, err := b.readSettings(ctx); err != nil {
+	if b.stream.RecentSettings() == nil { // the bucket may have gained or lost replicas
+		if _, err := b.stream.ReadSettings(ctx); err != nil {
 			return kv.Version{}, false, fmt.Errorf("%s: nothing stored: %w", name, err)
 		}
 	}
-	if !b.unreplicated() {
+	if !b.stream.Unreplicated() {
 		return kv.Version{}, true, nil
 	}
 	decide := preconditionOf(&op)
@@ -74,7 +75,7 @@ func (b *Bucket) writeAtTail(ctx context.Context, name string, op kv.BatchOp, fe
 			}
 		}
 		h := b.opHeader(&op)
-		h[headerExpectedSeq] = []string{strconv.FormatUint(expect, 10)}
+		h[kvstream.HeaderExpectedSeq] = []string{strconv.FormatUint(expect, 10)}
 		seq, err := b.publishAtTail(ctx, name, b.message(op.Key, op.Value, h), fence)
 		missed = jsclient.Code(err) == jsclient.CodeWrongLastSeq || jsclient.Code(err) == jsclient.CodeWrongLastSeqConstant
 		switch {

@@ -22,7 +22,7 @@ type checkedRecord struct {
 // A record that the server has stored only in part is a *kv.FenceRecordError. Its token does not hold, since a write that checks
 // one of the other keys still passes with the old token.
 func (b *Bucket) FenceRecord(ctx context.Context) (kv.FenceRecord, error) {
-	ctx, cancel := b.deadline(ctx)
+	ctx, cancel := b.stream.Deadline(ctx)
 	defer cancel()
 	b, err := b.writeTarget(ctx)
 	if err != nil {
@@ -75,9 +75,9 @@ func (b *Bucket) fenceEntry(ctx context.Context, i int) (e kv.Entry, found bool,
 	if err := b.ready(ctx); err != nil {
 		return e, false, err
 	}
-	msg, found, err := b.readMessage(ctx, jsclient.MsgGetRequest{LastFor: b.prefix + kv.FenceKey(i)})
+	msg, found, err := b.stream.ReadMessage(ctx, jsclient.MsgGetRequest{LastFor: b.stream.Prefix + kv.FenceKey(i)})
 	if found {
-		e.Update, err = b.decodeStored(msg)
+		e.Update, err = b.stream.DecodeStored(msg)
 	}
 	return e, found, err
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/nats/kvstream"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -63,7 +64,7 @@ type place struct {
 
 // publishUnder is publish for a message that checks the record at revision fence by itself, unless fence is 0.
 func (b *Bucket) publishUnder(ctx context.Context, c *call, msg *nats.Msg, fence uint64) (uint64, error) {
-	if fence == 0 || fence == noRecord || b.settings.Load().Config.Replicas > 1 {
+	if fence == 0 || fence == noRecord || b.stream.Settings.Load().Config.Replicas > 1 {
 		ack, err := b.publish(ctx, c.op, msg, c, b.api.Exchange)
 		return ack.Seq, err
 	}
@@ -107,7 +108,7 @@ func (b *Bucket) requestInOrder(ctx context.Context, msg *nats.Msg, p *place) (*
 		if !t.covers(p) {
 			return nil, errTailUnknown
 		}
-		msg.Header[headerExpectedLast] = []string{strconv.FormatUint(t.next, 10)}
+		msg.Header[kvstream.HeaderExpectedLast] = []string{strconv.FormatUint(t.next, 10)}
 	} else {
 		t.puts++
 	}
@@ -121,7 +122,7 @@ func (b *Bucket) requestInOrder(ctx context.Context, msg *nats.Msg, p *place) (*
 
 // filler returns a message for a check key that is stored only if the stream's last revision is still last.
 func (b *Bucket) filler(last uint64) *nats.Msg {
-	h := nats.Header{headerExpectedLast: {strconv.FormatUint(last, 10)}}
+	h := nats.Header{kvstream.HeaderExpectedLast: {strconv.FormatUint(last, 10)}}
 	return b.message(kv.CheckKey(int(last%protocol.FenceKeys)), proofValue, h)
 }
 

@@ -7,6 +7,8 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/nats/jsclient"
+	"github.com/typedfold/fold/internal/nats/kvstream"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -80,7 +82,7 @@ func (w *watch) planGuardLocked() (check bool, hold time.Duration) {
 func (w *watch) gapBase() mark {
 	base := w.out.returned
 	if w.relist {
-		base.advance(w.info.Last, nanos(w.info.ServerTime))
+		base.advance(w.info.Last, kvstream.Nanos(w.info.ServerTime))
 	}
 	return base
 }
@@ -92,7 +94,7 @@ func (w *watch) guard(ctx context.Context) error {
 	if !w.mustGuard(w.out.end.rev) {
 		return nil
 	}
-	ctx, cancel := w.b.deadline(ctx)
+	ctx, cancel := w.b.stream.Deadline(ctx)
 	defer cancel()
 	asked := time.Now()
 	info, err := w.bounds(ctx)
@@ -102,7 +104,7 @@ func (w *watch) guard(ctx context.Context) error {
 	case err != nil:
 		return &lostError{bucket: w.b.name, why: "a gap in the revisions can't be checked", err: err}
 	}
-	w.gaps.checkedAt, w.gaps.clock = time.Now(), serverClock{nanos(info.TimeStamp), asked}
+	w.gaps.checkedAt, w.gaps.clock = time.Now(), serverClock{kvstream.Nanos(info.TimeStamp), asked}
 	return w.overrun(ctx, info)
 }
 
@@ -115,11 +117,58 @@ func (w *watch) overrun(ctx context.Context, now *jetstream.StreamInfo) error {
 	}
 	base := w.gapBase()
 	var err error = &kv.ExpiredError{Bucket: w.b.name, Cursor: kv.CursorAt(base.rev), First: now.State.FirstSeq}
-	if !protocol.LiveGapIsExpiry(w.risk.Possible(), base.rev, now.State.FirstSeq) || w.risk.TooYoung(base.nano, nanos(now.TimeStamp)) {
+	if !protocol.LiveGapIsExpiry(w.risk.Possible(), base.rev, now.State.FirstSeq) || w.risk.TooYoung(base.nano, kvstream.Nanos(now.TimeStamp)) {
 		err = w.b.checkPinned(ctx, now, kv.CursorAt(base.rev), base.nano)
 	}
 	if w.req.OnGap == kv.GapReported && errors.Is(err, kv.ErrCursorExpired) {
 		w.out.skipped, err = true, nil
 	}
 	return err
+}
+
+// gapIsYoung reports whether no message written after writtenAt can have aged out. noted is the age limit, in
+// nanoseconds, that was recorded when the message before the gap was read.
+func (b *Bucket) gapIsYoung(info *jetstream.StreamInfo, writtenAt, noted int64) bool {
+	return protocol.GapHoldsNoEviction(protocol.GapAge{
+		AgeOnly:   b.stream.Retention(info).AgeLimit > 0,
+		MaxAge:    info.Config.MaxAge.Nanoseconds(),
+		Noted:     noted,
+		WrittenAt: writtenAt,
+		Now:       kvstream.Nanos(info.TimeStamp),
+	})
+}
+
+// checkPinned returns an *kv.ExpiredError if something after the cursor may have aged out behind a permanent message.
+// Nothing after the cursor was written before writtenAt.
+func (b *Bucket) checkPinned(ctx context.Context, info *jetstream.StreamInfo, cursor kv.Cursor, writtenAt int64) (err error) {
+	if info.Config.MaxAge == 0 || !info.Config.AllowMsgTTL {
+		return nil
+	}
+	gap := protocol.PinnedGap(protocol.Pinned{
+		Cursor: cursor.Revision(), First: info.State.FirstSeq, Last: info.State.LastSeq, MaxAge: info.Config.MaxAge.Nanoseconds(),
+		WrittenAt: max(writtenAt, kvstream.Nanos(info.State.FirstTime)), Now: kvstream.Nanos(info.TimeStamp),
+	}, func(rev uint64) (life protocol.Lifetime) {
+		if err == nil && rev != 0 {
+			life, err = b.lifetime(ctx, rev)
+		}
+		return life
+	})
+	switch {
+	case err != nil:
+		return &lostError{bucket: b.name, why: "a gap in the revisions can't be checked", err: err}
+	case gap != 0:
+		return &kv.ExpiredError{Bucket: b.name, Cursor: cursor, First: gap + 1}
+	}
+	return nil
+}
+
+func (b *Bucket) lifetime(ctx context.Context, rev uint64) (protocol.Lifetime, error) {
+	msg, found, err := b.stream.Read(ctx, jsclient.MsgGetRequest{Seq: rev})
+	if !found {
+		return protocol.LifetimeOver, err
+	}
+	if kvstream.TTLOf(msg.Headers()) < 0 {
+		return protocol.LifetimeForever, nil
+	}
+	return protocol.LifetimeLimited, nil
 }

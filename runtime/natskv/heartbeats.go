@@ -22,26 +22,26 @@ var _ kv.Coordinator = (*Bucket)(nil)
 // replicas and placement, and only while this bucket exists. If the account has no room for it, or another program's bucket has
 // its name, the error is a *kv.UnsupportedError. See [kv.Coordinator].
 func (b *Bucket) Heartbeats(ctx context.Context, create bool) (kv.Bucket, error) {
-	ctx, cancel := b.deadline(ctx)
+	ctx, cancel := b.stream.Deadline(ctx)
 	defer cancel()
 	b, err := b.writeTarget(ctx)
 	if err != nil {
 		return nil, err
 	}
 	// Processes that used different heartbeat buckets for the same rows would delete the rows of each other's live sessions.
-	data := b.settings.Load().Config
+	data := b.stream.Settings.Load().Config
 	switch {
 	case data.Mirror != nil:
 		return nil, fmt.Errorf("bucket %q: the heartbeats are beside its origin %s, which can't be reached", b.name, data.Mirror.Name)
 	case len(data.Sources) > 0:
-		return nil, b.unsupported("heartbeats", "Sources", "sources rows from other streams", "open sessions and campaign on the bucket that the rows are written to")
+		return nil, b.stream.Unsupported("heartbeats", "Sources", "sources rows from other streams", "open sessions and campaign on the bucket that the rows are written to")
 	}
 	beats, err := LazyBind(b.js, side.Heartbeats.Bucket(b.name), BucketConfig{AtomicPublish: Off, MaxControlLine: b.cfg.MaxControlLine, Timeout: b.cfg.Timeout})
 	if err != nil {
 		return nil, err
 	}
 	beats.api.Heartbeats = true
-	if err := beats.connected(ctx); err != nil {
+	if err := beats.stream.Connected(ctx); err != nil {
 		return nil, err
 	}
 	set := side.Of(b.js, b.name, natsperm.Request)
@@ -99,7 +99,7 @@ func (h *heartbeats) beat(ctx context.Context, name string, op kv.BatchOp) (kv.V
 	ttl := op.Put.TTL
 	op.Put.TTL = 0
 	v, err := h.writeBeat(ctx, name, op)
-	if err == nil && ttl != 0 && h.settings.Load().Config.AllowMsgTTL {
+	if err == nil && ttl != 0 && h.stream.Settings.Load().Config.AllowMsgTTL {
 		// After a failure the key stays until a cleaner removes it.
 		if expiring, err := h.Bucket.Update(ctx, op.Key, op.Value, v, kv.PutOptions{TTL: ttl}); err == nil {
 			return expiring, nil
@@ -124,7 +124,7 @@ func (h *heartbeats) Room(ctx context.Context) (full bool, written time.Time, er
 	if !found.Proven {
 		return false, written, fmt.Errorf("bucket %q has no heartbeats", h.name)
 	}
-	h.cacheSettings(found.Info)
+	h.stream.CacheSettings(found.Info)
 	c, s := &found.Info.Config, &found.Info.State
 	spare := max(c.MaxBytes/64, headerRoom) // a cluster also counts the writes in flight
 	full = c.MaxBytes > 0 && int64(s.Bytes) > c.MaxBytes-spare || c.MaxMsgs > 0 && int64(s.Msgs) >= c.MaxMsgs
@@ -137,7 +137,7 @@ func (h *heartbeats) Remove(ctx context.Context, key string, at kv.Version, last
 		return err
 	}
 	var o kv.PutOptions
-	if h.settings.Load().Config.AllowMsgTTL {
+	if h.stream.Settings.Load().Config.AllowMsgTTL {
 		o.TTL = time.Second
 	}
 	// The write also precedes a purge, so that a server's crash can bring back only the value at that version.
@@ -150,7 +150,7 @@ func (h *heartbeats) Remove(ctx context.Context, key string, at kv.Version, last
 	default:
 		at = written
 	}
-	err := h.api.Request(ctx, "STREAM.PURGE."+h.stream, map[string]any{"filter": h.prefix + key, "seq": at.Seq() + 1}, nil)
+	err := h.api.Request(ctx, "STREAM.PURGE."+h.stream.Name, map[string]any{"filter": h.stream.Prefix + key, "seq": at.Seq() + 1}, nil)
 	if err != nil {
 		return jsclient.AsBucketError(h.name, err)
 	}

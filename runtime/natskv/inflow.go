@@ -9,6 +9,7 @@ import (
 
 	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/nats/jsapi"
+	"github.com/typedfold/fold/internal/nats/kvstream"
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -49,7 +50,7 @@ func (w *watch) onMessage(m *nats.Msg) {
 	if w.in.lost != nil {
 		return
 	}
-	if n := len(w.b.prefix); len(m.Subject) > n && m.Subject[:n] == w.b.prefix {
+	if n := len(w.b.stream.Prefix); len(m.Subject) > n && m.Subject[:n] == w.b.stream.Prefix {
 		w.deliverLocked(m, m.Subject[n:])
 	} else {
 		w.in.status = liveness{activity: w.in.activity, at: time.Now()}
@@ -97,8 +98,8 @@ func (w *watch) deliverLocked(m *nats.Msg, key string) {
 		})
 		w.in.bytes += len(key) + len(m.Data)
 		if m.Header != nil || len(m.Data) == 0 {
-			w.b.noteMarker(m.Header)
-			w.b.applyHeaders(&w.in.updates[len(w.in.updates)-1], m.Header, statedSize(m.Header, m.Data))
+			w.b.stream.NoteMarker(m.Header)
+			w.b.stream.ApplyHeaders(&w.in.updates[len(w.in.updates)-1], m.Header, kvstream.StatedSize(m.Header, m.Data))
 		}
 		if len(w.in.updates) == 1 {
 			w.signal()

@@ -9,7 +9,9 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/nats/jsclient"
+	"github.com/typedfold/fold/internal/nats/kvstream"
 	"github.com/typedfold/fold/internal/nats/pullbudget"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
@@ -17,9 +19,11 @@ import (
 
 // idleWatch takes in messages without a server: its puller is closed, so it never asks for more.
 func idleWatch(cfg BucketConfig, scope kv.Scope) *watch {
-	b := &Bucket{name: "b", stream: "KV_b", prefix: "$KV.b.", cfg: cfg.withDefaults(), api: jsclient.API{
-		Conn: new(nats.Conn), Reach: new(jsclient.Reach), Leftovers: new(jsclient.Leftovers),
-	}}
+	api := jsclient.API{Conn: new(nats.Conn), Reach: new(jsclient.Reach), Leftovers: new(jsclient.Leftovers)}
+	stream := kvstream.New(kvstream.Config{API: api, Name: "KV_b", Bucket: "b", LargeKeys: new(bucket.LargeKeys)})
+	stream.Prefix = "$KV.b."
+	stream.EmptyIsTombstone = cfg.EmptyPut == EmptyPutIsTombstone
+	b := &Bucket{name: "b", stream: stream, cfg: cfg.withDefaults(), api: &stream.API}
 	w := &watch{b: b, req: kv.OpenRequest{Scope: scope}, inbox: "_INBOX.x", wake: make(chan struct{}, 1), relist: true, listing: true}
 	_, w.exact = scope.Filters()
 	w.puller = pullbudget.New(new(nats.Conn), pullbudget.Config{})

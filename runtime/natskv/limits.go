@@ -33,8 +33,8 @@ func (b *Bucket) withLimit(err error, size int64) error {
 	case code == jsclient.CodeMessageTooLarge:
 		return &limitError{fmt.Errorf("message of at least %d bytes: %w", size, err), b.hintValueSize(size)}
 	case isFull(err):
-		return &limitError{err, "the bucket is full; " + b.api.CheckCommand(b.stream) + " shows its limits, and raises its size with --fix --max-bytes" +
-			b.createKeyValueWarning()}
+		return &limitError{err, "the bucket is full; " + b.api.CheckCommand(b.stream.Name) + " shows its limits, and raises its size with --fix --max-bytes" +
+			b.stream.CreateKeyValueWarning()}
 	case isOutOfStorage(err):
 		return &limitError{err, hintStorage}
 	}
@@ -45,8 +45,8 @@ const hintStorage = "the JetStream storage of the account or of the server is fu
 	"free some storage, or raise the limit"
 
 func (b *Bucket) hintValueSize(size int64) string {
-	command := b.api.CheckCommand(b.stream, "--fix", fmt.Sprint("--max-value-size ", size+headerRoom))
-	return "write a smaller value, or run " + command + ", or more" + b.createKeyValueWarning()
+	command := b.api.CheckCommand(b.stream.Name, "--fix", fmt.Sprint("--max-value-size ", size+headerRoom))
+	return "write a smaller value, or run " + command + ", or more" + b.stream.CreateKeyValueWarning()
 }
 
 // isFull reports whether a write was refused because of the stream's limit on its bytes or messages.

@@ -15,6 +15,7 @@ import (
 	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/nats/jsclient"
+	"github.com/typedfold/fold/internal/nats/kvstream"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
@@ -123,7 +124,7 @@ func (w *watch) probeInterval() time.Duration {
 func (w *watch) offer(info *jetstream.StreamInfo) {
 	if info.Created.UnixNano() == w.createdNano {
 		w.noteSettings(info)
-		w.offerHead(&mark{rev: info.State.LastSeq, nano: nanos(info.TimeStamp)})
+		w.offerHead(&mark{rev: info.State.LastSeq, nano: kvstream.Nanos(info.TimeStamp)})
 	}
 }
 
@@ -188,7 +189,7 @@ func (w *watch) ask(ctx context.Context, c *probeResult, reconnected bool) (err 
 		if err != nil {
 			return err
 		}
-		c.head, c.headNano = info.State.LastSeq, nanos(info.TimeStamp)
+		c.head, c.headNano = info.State.LastSeq, kvstream.Nanos(info.TimeStamp)
 	}
 	if c.Position, err = w.awaitPosition(ctx, c.head, reconnected); err != nil {
 		return err
@@ -244,7 +245,7 @@ func (w *watch) awaitPosition(ctx context.Context, head uint64, reconnected bool
 		w.loseConsumerLocked(fmt.Sprintf("the consumer has not reached revision %d within %v", head, patience), nil)
 	}))()
 	if reconnected { // a server that has restarted does not answer pull requests for the consumers that it lost
-		if err := a.Request(ctx, "CONSUMER.INFO."+w.b.stream+"."+w.consumer, nil, nil); err != nil {
+		if err := a.Request(ctx, "CONSUMER.INFO."+w.b.stream.Name+"."+w.consumer, nil, nil); err != nil {
 			return jsapi.Position{}, err
 		}
 	}
@@ -297,7 +298,7 @@ func (w *watch) requestPosition(head uint64, last jsapi.Position, heartbeat time
 
 // bounds reads the stream info, checks that the stream was not replaced, and records its retention.
 func (w *watch) bounds(ctx context.Context) (*jetstream.StreamInfo, error) {
-	info, err := w.b.api.StreamInfo(ctx, w.b.stream)
+	info, err := w.b.api.StreamInfo(ctx, w.b.stream.Name)
 	if err != nil {
 		return nil, err
 	}
@@ -311,8 +312,8 @@ func (w *watch) bounds(ctx context.Context) (*jetstream.StreamInfo, error) {
 // noteSettings records the size of the fleet and the log's retention.
 func (w *watch) noteSettings(info *jetstream.StreamInfo) {
 	w.nodes.Store(int64(info.State.Consumers))
-	w.clock.Store(&serverClock{nanos(info.TimeStamp), time.Now()})
-	w.risk.Note(w.b.retention(info))
+	w.clock.Store(&serverClock{kvstream.Nanos(info.TimeStamp), time.Now()})
+	w.risk.Note(w.b.stream.Retention(info))
 	w.noteLeader(info)
 }
 
@@ -365,14 +366,6 @@ func (w *watch) reportCut(probedAt time.Time) {
 	}
 }
 
-// nanos returns t in Unix nanoseconds, or 0 for the zero time.
-func nanos(t time.Time) int64 {
-	if t.IsZero() {
-		return 0
-	}
-	return t.UnixNano()
-}
-
 // probeEvery returns the interval of an idle watch's probes in a small fleet.
 func (w *watch) probeEvery() time.Duration {
 	every := cmp.Or(w.b.cfg.Watch.ProbeEvery, 5*time.Second)
@@ -380,4 +373,11 @@ func (w *watch) probeEvery() time.Duration {
 		return every / 2
 	}
 	return every
+}
+
+// offer passes stream info to the open watches.
+func (b *Bucket) offer(info *jetstream.StreamInfo) {
+	for w := range b.watches.Range {
+		w.(*watch).offer(info)
+	}
 }

@@ -42,7 +42,7 @@ func TestWhatALogOnceAllowedStaysKnown(t *testing.T) {
 	}
 	begin := func() *watch {
 		t.Helper()
-		info, err := b.api.StreamInfo(ctx, b.stream)
+		info, err := b.api.StreamInfo(ctx, b.stream.Name)
 		if err != nil {
 			t.Fatal(err)
 		}

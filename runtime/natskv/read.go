@@ -4,9 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
-
-	"github.com/nats-io/nats.go"
 
 	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/runtime/kv"
@@ -46,36 +43,18 @@ func (b *Bucket) entry(ctx context.Context, key string) (e kv.Entry, found bool,
 	if err := b.ready(ctx); err != nil {
 		return kv.Entry{}, false, err
 	}
-	msg, found, err := b.readMessage(ctx, jsclient.MsgGetRequest{LastFor: b.prefix + key})
+	msg, found, err := b.stream.ReadMessage(ctx, jsclient.MsgGetRequest{LastFor: b.stream.Prefix + key})
 	if err != nil {
 		return kv.Entry{}, false, fmt.Errorf("%q: %w", key, err)
 	}
-	if !found || (invalid != nil && msg.Subject != b.prefix+key) { // the request's JSON alters invalid UTF-8
+	if !found || (invalid != nil && msg.Subject != b.stream.Prefix+key) { // the request's JSON alters invalid UTF-8
 		return kv.Entry{}, false, invalid
 	}
-	e.Update, err = b.decodeStored(msg)
+	e.Update, err = b.stream.DecodeStored(msg)
 	if err != nil {
 		return kv.Entry{}, false, fmt.Errorf("%q at revision %d: %w", key, msg.Seq, err)
 	}
 	return e, true, nil
-}
-
-func (b *Bucket) decodeStored(msg jsclient.StoredMsg) (kv.Update, error) {
-	u := kv.Update{
-		Key:      strings.TrimPrefix(msg.Subject, b.prefix),
-		Value:    msg.Data,
-		Version:  kv.Revision(msg.Seq),
-		UnixNano: msg.Time.UnixNano(),
-	}
-	h := msg.Delivered
-	if len(msg.Header) > 0 {
-		var err error
-		if h, err = nats.DecodeHeadersMsg(msg.Header); err != nil {
-			return kv.Update{}, fmt.Errorf("headers: %w", err)
-		}
-	}
-	b.applyHeaders(&u, h, len(msg.Data))
-	return u, nil
 }
 
 // EntryAt reads the message with a revision from the leader. It returns kv.ErrKeyNotFound if the log does not have it.
@@ -93,7 +72,7 @@ func (b *Bucket) ReservedAfter(ctx context.Context, revision uint64) (bool, erro
 	if err := b.ready(ctx); err != nil {
 		return false, err
 	}
-	_, err := b.entryBy(ctx, jsclient.MsgGetRequest{Seq: revision + 1, NextFor: b.prefix + "_fold.>"})
+	_, err := b.entryBy(ctx, jsclient.MsgGetRequest{Seq: revision + 1, NextFor: b.stream.Prefix + "_fold.>"})
 	if errors.Is(err, kv.ErrKeyNotFound) {
 		return false, nil
 	}
@@ -107,16 +86,32 @@ func (b *Bucket) entryBy(ctx context.Context, req jsclient.MsgGetRequest) (e kv.
 	var msg jsclient.StoredMsg
 	found := false
 	if req.Seq != 0 {
-		msg, found, err = b.read(ctx, req)
+		msg, found, err = b.stream.Read(ctx, req)
 	}
 	if err == nil && !found {
 		err = kv.ErrKeyNotFound
 	}
 	if err == nil {
-		e.Update, err = b.decodeStored(msg)
+		e.Update, err = b.stream.DecodeStored(msg)
 	}
 	if err != nil {
 		return kv.Entry{}, fmt.Errorf("entry at revision %d: %w", req.Seq, jsclient.AsBucketError(b.name, err))
 	}
 	return e, nil
+}
+
+// Info reads the log's identity and bounds from its leader.
+func (b *Bucket) Info(ctx context.Context) (kv.LogInfo, error) {
+	info, _, err := b.readyWithInfo(ctx)
+	if err != nil {
+		return kv.LogInfo{}, err
+	}
+	if info == nil {
+		info, err = b.stream.InfoWithReserved(ctx)
+	}
+	if err != nil {
+		return kv.LogInfo{}, fmt.Errorf("log info: %w", jsclient.AsBucketError(b.name, err))
+	}
+	b.offer(info)
+	return b.stream.LogInfo(info), nil
 }

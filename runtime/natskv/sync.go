@@ -13,6 +13,7 @@ import (
 
 	"github.com/typedfold/fold/internal/fold/settle"
 	"github.com/typedfold/fold/internal/nats/jsclient"
+	"github.com/typedfold/fold/internal/nats/kvstream"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
@@ -20,8 +21,6 @@ import (
 )
 
 const (
-	// headerAsker is ours: a random name of the sender of a marker.
-	headerAsker = "Fold-Asker"
 	// lookaheadReads limits the concurrent requests of HasAfter.
 	lookaheadReads = 64
 )
@@ -34,13 +33,13 @@ var (
 // Head implements kv.Syncer. In a replicated bucket it stores a delete marker on a reserved key, since nats-server confirms
 // no read with a quorum. While many nodes do that, they share their markers. It refuses a bucket that mirrors or sources another.
 func (b *Bucket) Head(ctx context.Context) (_ kv.LogInfo, wrote bool, err error) {
-	ctx, cancel := b.deadline(ctx)
+	ctx, cancel := b.stream.Deadline(ctx)
 	defer cancel()
 	for {
 		head, marked, err := b.tryHead(ctx)
 		wrote = wrote || marked
 		// A disconnect loses the reply. The next request goes out once the client has reconnected.
-		if !errors.Is(err, nats.ErrDisconnected) || backoff.Sleep(ctx, writeWaitFirst) != nil {
+		if !errors.Is(err, nats.ErrDisconnected) || backoff.Sleep(ctx, kvstream.WriteWaitFirst) != nil {
 			return head, wrote, err
 		}
 	}
@@ -50,9 +49,9 @@ func (b *Bucket) tryHead(ctx context.Context) (_ kv.LogInfo, wrote bool, err err
 	if err := b.ready(ctx); err != nil {
 		return kv.LogInfo{}, false, err
 	}
-	for info := b.settings.Load().StreamInfo; ; {
+	for info := b.stream.Settings.Load().StreamInfo; ; {
 		var proof kv.Version
-		if info.Config.Replicas > 1 && b.checkOwnsWrites(&info.Config) == nil {
+		if info.Config.Replicas > 1 && b.stream.CheckOwnsWrites(&info.Config) == nil {
 			if head, shared, err := b.shareProof(ctx); shared || err != nil {
 				return head, wrote, err
 			}
@@ -68,7 +67,7 @@ func (b *Bucket) tryHead(ctx context.Context) (_ kv.LogInfo, wrote bool, err err
 		if protocol.HeadIsConfirmed(info.Config.Replicas > 1, proof.Seq(), info.State.LastSeq) {
 			return b.confirmedHead(info, took), wrote, nil
 		}
-		if err := backoff.Sleep(ctx, writeWaitFirst); err != nil {
+		if err := backoff.Sleep(ctx, kvstream.WriteWaitFirst); err != nil {
 			return kv.LogInfo{}, wrote, fmt.Errorf("bucket %q: confirm the head: %w", b.name, err)
 		}
 	}
@@ -77,17 +76,17 @@ func (b *Bucket) tryHead(ctx context.Context) (_ kv.LogInfo, wrote bool, err err
 // readHead reads the stream's info, and returns how long that took.
 func (b *Bucket) readHead(ctx context.Context) (*jetstream.StreamInfo, time.Duration, error) {
 	asked := time.Now()
-	info, err := b.readSettings(ctx)
+	info, err := b.stream.ReadSettings(ctx)
 	if err != nil {
 		return nil, 0, fmt.Errorf("read the head: %w", err)
 	}
-	return info, time.Since(asked), b.checkOwnsWrites(&info.Config)
+	return info, time.Since(asked), b.stream.CheckOwnsWrites(&info.Config)
 }
 
 // confirmedHead passes a confirmed head to the watches, and returns it as the result of Head.
 func (b *Bucket) confirmedHead(info *jetstream.StreamInfo, took time.Duration) kv.LogInfo {
 	b.offer(info)
-	head := b.logInfo(info)
+	head := b.stream.LogInfo(info)
 	reading := pace.Reading{Took: took, Consumers: head.Consumers, Head: head.Last, Replicated: info.Config.Replicas > 1, SeesMarkers: b.watchesAllKeys()}
 	head.Askers = b.api.Crowd.Asked(reading, time.Now())
 	return head
@@ -119,7 +118,7 @@ func (b *Bucket) shareProof(ctx context.Context) (head kv.LogInfo, shared bool, 
 }
 
 func answerOf(info *jetstream.StreamInfo) settle.Answer {
-	return settle.Answer{Leader: jsclient.LeaderOf(info), At: nanos(info.TimeStamp), LastAt: nanos(info.State.LastTime)}
+	return settle.Answer{Leader: jsclient.LeaderOf(info), At: kvstream.Nanos(info.TimeStamp), LastAt: kvstream.Nanos(info.State.LastTime)}
 }
 
 // watchesAllKeys reports whether an open watch has no scope.
@@ -132,35 +131,15 @@ func (b *Bucket) watchesAllKeys() bool {
 	return false
 }
 
-// checkOwnsWrites returns an error if another stream acknowledges writes that this one copies later.
-func (b *Bucket) checkOwnsWrites(c *jetstream.StreamConfig) error {
-	switch {
-	case c.Mirror != nil:
-		return b.unsupported("sync", "Mirror", "lags stream "+c.Mirror.Name+", which acknowledges the writes",
-			"follow the bucket that it mirrors, or pass the revision of a write to WaitApplied")
-	case len(c.Sources) > 0:
-		return b.unsupported("sync", "Sources", "lags its source, stream "+c.Sources[0].Name+", which acknowledges writes",
-			"follow the bucket that it sources; for a write to this bucket itself, pass its revision to WaitApplied")
-	}
-	return nil
-}
-
 // storeMarker stores the marker of Head. It names its sender, so that folds can count the nodes that ask.
 func (b *Bucket) storeMarker(ctx context.Context) (kv.Version, error) {
 	_, h := deleteHeader(false)
-	h[headerAsker] = []string{b.asker}
+	h[kvstream.HeaderAsker] = []string{b.stream.Asker}
 	proof, err := b.writeCheck(ctx, "confirm the head", nil, h, 0)
 	if errors.Is(err, nats.ErrPermissionViolation) {
 		err = fmt.Errorf("bucket %q is replicated, so a reader also needs the role syncer: %w", b.name, err)
 	}
 	return proof, err
-}
-
-// noteMarker counts the sender of a message, if that is another node's marker.
-func (b *Bucket) noteMarker(h nats.Header) {
-	if asker := first(h, headerAsker); asker != "" && asker != b.asker && len(asker) == len(b.asker) {
-		b.api.Crowd.Marker(asker, time.Now())
-	}
 }
 
 // HasAfter implements kv.Lookahead.
@@ -185,7 +164,7 @@ func (w *watch) storedAfter(ctx context.Context, rev uint64) (bool, error) {
 	filters, _ := w.req.Scope.Filters()
 	for _, filter := range filters {
 		g.Go(func() error {
-			_, ok, err := w.b.read(ctx, jsclient.MsgGetRequest{Seq: rev + 1, NextFor: w.b.prefix + filter})
+			_, ok, err := w.b.stream.Read(ctx, jsclient.MsgGetRequest{Seq: rev + 1, NextFor: w.b.stream.Prefix + filter})
 			if ok {
 				found.Store(true)
 			}

@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/internal/nats/jsclient"
+	"github.com/typedfold/fold/internal/nats/kvstream"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -27,7 +27,7 @@ func (t trimmer) copies(ctx context.Context) ([]*Bucket, error) {
 }
 
 func (t trimmer) State(ctx context.Context) (trim.Bucket, error) {
-	ctx, cancel := t.b.deadline(ctx)
+	ctx, cancel := t.b.stream.Deadline(ctx)
 	defer cancel()
 	origin, err := t.b.writeTarget(ctx)
 	if err != nil {
@@ -48,12 +48,12 @@ func (t trimmer) State(ctx context.Context) (trim.Bucket, error) {
 // LocalState takes one request, and a second one if the bucket has a record.
 func (t trimmer) LocalState(ctx context.Context) (trim.Bucket, error) {
 	b := t.b
-	ctx, cancel := b.deadline(ctx)
+	ctx, cancel := b.stream.Deadline(ctx)
 	defer cancel()
 	if err := b.ready(ctx); err != nil {
 		return trim.Bucket{}, err
 	}
-	info, err := b.api.StreamInfoWith(ctx, b.stream, map[string]string{"subjects_filter": b.prefix + trim.RecordKey})
+	info, err := b.api.StreamInfoWith(ctx, b.stream.Name, map[string]string{"subjects_filter": b.stream.Prefix + trim.RecordKey})
 	if err != nil {
 		return trim.Bucket{}, jsclient.AsBucketError(b.name, err)
 	}
@@ -62,7 +62,7 @@ func (t trimmer) LocalState(ctx context.Context) (trim.Bucket, error) {
 		Last:     s.LastSeq,
 		Size:     trim.Size{Bytes: s.Bytes, Messages: s.Msgs},
 		Limit:    trim.Size{Bytes: uint64(max(c.MaxBytes, 0)), Messages: uint64(max(c.MaxMsgs, 0))},
-		Evicts:   b.retention(info).EvictsCurrentValues,
+		Evicts:   b.stream.Retention(info).EvictsCurrentValues,
 		Discards: c.Discard == jetstream.DiscardOld,
 		Sealed:   c.DenyPurge,
 	}
@@ -76,7 +76,7 @@ func (t trimmer) LocalState(ctx context.Context) (trim.Bucket, error) {
 
 // trimRecord returns the bucket's record and its message. Both are zero if there is none.
 func (b *Bucket) trimRecord(ctx context.Context) (trim.Record, jsclient.StoredMsg, error) {
-	msg, _, err := b.read(ctx, jsclient.MsgGetRequest{LastFor: b.prefix + trim.RecordKey})
+	msg, _, err := b.stream.Read(ctx, jsclient.MsgGetRequest{LastFor: b.stream.Prefix + trim.RecordKey})
 	if err != nil {
 		return trim.Record{}, jsclient.StoredMsg{}, jsclient.AsBucketError(b.name, err)
 	}
@@ -84,7 +84,7 @@ func (b *Bucket) trimRecord(ctx context.Context) (trim.Record, jsclient.StoredMs
 }
 
 func (t trimmer) Record(ctx context.Context, r trim.Record) error {
-	ctx, cancel := t.b.deadline(ctx)
+	ctx, cancel := t.b.stream.Deadline(ctx)
 	defer cancel()
 	origin, err := t.b.writeTarget(ctx)
 	if err != nil {
@@ -97,7 +97,7 @@ func (t trimmer) Record(ctx context.Context, r trim.Record) error {
 		if copied, _, err := t.b.trimRecord(ctx); err != nil || copied.UpTo >= r.UpTo {
 			return err
 		}
-		if err := backoff.Sleep(ctx, backoff.Double(writeWaitFirst, tries, writeWaitMost)); err != nil {
+		if err := backoff.Sleep(ctx, backoff.Double(kvstream.WriteWaitFirst, tries, writeWaitMost)); err != nil {
 			return fmt.Errorf("wait for mirror %q to copy %s: %w", t.b.name, trim.RecordKey, err)
 		}
 	}
@@ -126,7 +126,7 @@ func (t trimmer) Remove(ctx context.Context, key string, seen trim.Message) erro
 	if kv.WritableKey(key) != nil { // another client's key with a wildcard would purge other keys
 		return nil
 	}
-	ctx, cancel := t.b.deadline(ctx)
+	ctx, cancel := t.b.stream.Deadline(ctx)
 	defer cancel()
 	copies, err := t.copies(ctx)
 	if err != nil {
@@ -142,28 +142,16 @@ func (t trimmer) Remove(ctx context.Context, key string, seen trim.Message) erro
 		if !ok {
 			continue
 		}
-		if err := b.purgeKey(ctx, key, below, reconnects); err != nil {
+		if err := b.stream.PurgeKey(ctx, key, below, reconnects); err != nil {
 			return jsclient.AsBucketError(b.name, err)
 		}
 	}
 	return nil
 }
 
-// purgeKey removes the key's messages below a revision. reconnects is the connection's count from before the key was read.
-//
-// A purge takes no condition, and a late one could reach a re-created bucket. So it is sent once, and only on the connection
-// of the read. A client that is reconnecting would hold it back for the whole outage.
-func (b *Bucket) purgeKey(ctx context.Context, key string, below, reconnects uint64) error {
-	if !b.api.Conn.IsConnected() || b.api.Conn.Stats().Reconnects != reconnects {
-		return nats.ErrDisconnected
-	}
-	_, err := b.api.Send(ctx, "STREAM.PURGE."+b.stream, map[string]any{"filter": b.prefix + key, "seq": below}, nil)
-	return err
-}
-
 // Mark needs no fence, since it changes no row.
 func (t trimmer) Mark(ctx context.Context, key string) error {
-	ctx, cancel := t.b.deadline(ctx)
+	ctx, cancel := t.b.stream.Deadline(ctx)
 	defer cancel()
 	op, header := deleteHeader(false)
 	b, err := t.b.admit(ctx, &kv.BatchOp{Key: key})
@@ -181,18 +169,18 @@ func (trimmer) IsFull(err error) bool { return isFull(err) }
 
 // Unlimited reports whether the bucket had no size limit at the last poll or new watch. It is false for a mirror, whose
 // origin may have one.
-func (t trimmer) Unlimited() bool { return t.b.unlimited.Load() }
+func (t trimmer) Unlimited() bool { return t.b.stream.Unlimited.Load() }
 
 // Revives reports whether a crash of the server can bring back rows whose markers were removed. It is false for a mirror,
 // whose cleaners compare it with its origin.
 func (t trimmer) Revives() bool {
-	s := t.b.settings.Load()
+	s := t.b.stream.Settings.Load()
 	return s != nil && s.Config.Replicas <= 1 && s.Config.Storage == jetstream.FileStorage && s.Config.Mirror == nil
 }
 
 // ServerRun returns an ID that changes when the bucket's server restarts. It is "" unless the client is connected to that server.
 func (t trimmer) ServerRun() string {
-	s, nc := t.b.settings.Load(), t.b.api.Conn
+	s, nc := t.b.stream.Settings.Load(), t.b.api.Conn
 	id := nc.ConnectedServerId()
 	if s == nil || s.Cluster == nil || s.Cluster.Leader != nc.ConnectedServerName() {
 		return ""

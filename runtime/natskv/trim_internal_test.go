@@ -29,7 +29,7 @@ func TestNoPurgeWaitsForAReconnect(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := b.purgeKey(ctx, "k", 2, 1); !errors.Is(err, nats.ErrDisconnected) {
+	if err := b.stream.PurgeKey(ctx, "k", 2, 1); !errors.Is(err, nats.ErrDisconnected) {
 		t.Errorf("after a read on another connection: %v", err)
 	}
 	lost := nc.StatusChanged(nats.RECONNECTING)
@@ -39,7 +39,7 @@ func TestNoPurgeWaitsForAReconnect(t *testing.T) {
 	case <-ctx.Done():
 		t.Fatal("the connection has stayed up")
 	}
-	if err := b.purgeKey(ctx, "k", 2, 0); !errors.Is(err, nats.ErrDisconnected) {
+	if err := b.stream.PurgeKey(ctx, "k", 2, 0); !errors.Is(err, nats.ErrDisconnected) {
 		t.Errorf("during an outage: %v", err)
 	}
 }

@@ -298,7 +298,7 @@ func (w *watch) Close(ctx context.Context) error {
 	if !w.b.api.Conn.IsConnected() {
 		return nil
 	}
-	if err := w.b.api.DeleteConsumer(ctx, w.b.stream, w.consumer); err != nil {
+	if err := w.b.api.DeleteConsumer(ctx, w.b.stream.Name, w.consumer); err != nil {
 		return fmt.Errorf("bucket %q: close watch: %w", w.b.name, err)
 	}
 	return nil
@@ -313,6 +313,6 @@ func (w *watch) startRemoval() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.in.lost == nil {
-		w.workers.Go(func() { w.b.api.RemoveLeftovers(w.background, w.b.stream) })
+		w.workers.Go(func() { w.b.api.RemoveLeftovers(w.background, w.b.stream.Name) })
 	}
 }

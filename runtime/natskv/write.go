@@ -11,6 +11,7 @@ import (
 
 	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/nats/jsclient"
+	"github.com/typedfold/fold/internal/nats/kvstream"
 	"github.com/typedfold/fold/internal/nats/natsdial"
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/runtime/kv"
@@ -46,9 +47,9 @@ func (b *Bucket) Delete(ctx context.Context, key string, o kv.DeleteOptions) (kv
 // deleteHeader returns the operation name and headers of a delete or purge.
 func deleteHeader(purge bool) (op string, h nats.Header) {
 	if purge {
-		return "purge", nats.Header{headerOperation: {operationPurge}, headerRollup: {rollupSubject}}
+		return "purge", nats.Header{kvstream.HeaderOperation: {kvstream.OperationPurge}, kvstream.HeaderRollup: {kvstream.RollupSubject}}
 	}
-	return "delete", nats.Header{headerOperation: {operationDel}}
+	return "delete", nats.Header{kvstream.HeaderOperation: {kvstream.OperationDel}}
 }
 
 // precondition returns the revision that a write should expect, given the one just rejected and the key's last message
@@ -99,7 +100,7 @@ func (b *Bucket) write(ctx context.Context, name string, op kv.BatchOp) (kv.Vers
 	if fence != 0 && isConditional(&op) {
 		return b.writeFencedCAS(ctx, name, op, fence)
 	}
-	ctx, cancel := b.deadline(ctx)
+	ctx, cancel := b.stream.Deadline(ctx)
 	defer cancel()
 	b, err = b.admit(ctx, &op)
 	if err != nil {
@@ -120,11 +121,11 @@ func (b *Bucket) write(ctx context.Context, name string, op kv.BatchOp) (kv.Vers
 // prepareForRaces learns who leads the stream before a conditional write to a server that can't deduplicate. There a
 // lost race may leave no other proof than that there was a sole leader.
 func (b *Bucket) prepareForRaces(ctx context.Context, op *kv.BatchOp) error {
-	c := &b.settings.Load().Config
-	if c.Replicas <= 1 || b.api.Heartbeats || !isConditional(op) || jsclient.ServerDeduplicates(c) || b.recentSettings() != nil {
+	c := &b.stream.Settings.Load().Config
+	if c.Replicas <= 1 || b.api.Heartbeats || !isConditional(op) || jsclient.ServerDeduplicates(c) || b.stream.RecentSettings() != nil {
 		return nil
 	}
-	_, err := b.readSettings(ctx)
+	_, err := b.stream.ReadSettings(ctx)
 	return err
 }
 
@@ -137,7 +138,7 @@ func (b *Bucket) admit(ctx context.Context, op *kv.BatchOp) (*Bucket, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !b.api.Heartbeats && !b.isSmall(uint64(len(op.Value))) {
+	if !b.api.Heartbeats && !b.stream.IsSmall(uint64(len(op.Value))) {
 		bucket.LargeKeysOf(b).Add(op.Key)
 	}
 	return b, b.checkWrite(ctx, op.Key, op.Put)
@@ -222,8 +223,8 @@ func (s *singleWrite) readOwnKey(ctx context.Context, c *call) (r bucket.KeyRead
 	}
 	h := read.msg.Headers()
 	r.Revision, r.Own, r.Current, r.Unproven = read.msg.Seq, c.owns(h), read.current, read.unproven
-	hasSameCondition := first(h, headerExpectedOf) == "" &&
-		first(h, headerExpectedSeq) == strconv.FormatUint(s.expect, 10)
+	hasSameCondition := kvstream.Header(h, kvstream.HeaderExpectedOf) == "" &&
+		kvstream.Header(h, kvstream.HeaderExpectedSeq) == strconv.FormatUint(s.expect, 10)
 	r.Follows = hasSameCondition && c.id != "" && !r.Own // without an ID, its own message looks like a rival's
 	return r, err
 }
@@ -237,7 +238,7 @@ func (b *Bucket) decideOn(ctx context.Context, read *keyRead, decide preconditio
 	for {
 		var now *kv.Entry
 		if read.msg.Seq != 0 {
-			u, err := b.decodeStored(read.msg)
+			u, err := b.stream.DecodeStored(read.msg)
 			if err != nil {
 				return refused, rereadError(read.key, err)
 			}
@@ -288,12 +289,12 @@ func (b *Bucket) publish(
 	if err := c.checkRepeat(); err != nil {
 		return pubAck{}, err
 	}
-	ctx, stop := b.whileLeading(ctx, c.repeatsUntil())
+	ctx, stop := b.stream.WhileLeading(ctx, c.repeatsUntil())
 	defer stop()
 	reply, err := exchange(ctx, msg)
 	if err != nil {
 		if jsclient.IsNoAnswer(err) {
-			if cause := context.Cause(ctx); cause == errLeaderChanged || cause == errNoReply {
+			if cause := context.Cause(ctx); cause == kvstream.ErrLeaderChanged || cause == kvstream.ErrNoReply {
 				err = cause
 			}
 			return pubAck{}, &OutcomeUnknownError{Op: op, Key: key, Err: err}
@@ -320,11 +321,11 @@ func (b *Bucket) publish(
 // awaitSendable returns nil once a message would be sent at once. While the client reconnects it would keep the message,
 // and send it even after the caller has given up. The outcome of every write in an outage would then be unknown.
 func (b *Bucket) awaitSendable(ctx context.Context) error {
-	if err := b.awaitLeader(ctx); err != nil {
+	if err := b.stream.AwaitLeader(ctx); err != nil {
 		return err
 	}
 	for !b.api.IsUrgent(ctx) && b.api.Conn.IsReconnecting() { // an urgent message can take a second connection
-		if err := b.connected(ctx); err != nil && ctx.Err() != nil {
+		if err := b.stream.Connected(ctx); err != nil && ctx.Err() != nil {
 			return fmt.Errorf("%w: %s: %w", ErrNotConnected, natsdial.WhyDown(b.api.Conn), ctx.Err())
 		}
 	}
@@ -339,7 +340,7 @@ func (b *Bucket) writeRefused(op, key string, err error) error {
 	if errors.As(err, &unknown) {
 		return err
 	}
-	if isStoreFailure(err) && !b.unreplicated() { // the other replicas may have stored it
+	if isStoreFailure(err) && !b.stream.Unreplicated() { // the other replicas may have stored it
 		return &OutcomeUnknownError{Op: op, Key: key, Err: jsclient.AsBucketError(b.name, err)}
 	}
 	switch jsclient.Code(err) {
@@ -355,13 +356,13 @@ func (b *Bucket) writeRefused(op, key string, err error) error {
 func putHeader(o kv.PutOptions) nats.Header {
 	var h nats.Header
 	if o.TTL != 0 {
-		h = nats.Header{headerTTL: {strconv.FormatInt(ttlSeconds(o.TTL), 10) + "s"}}
+		h = nats.Header{kvstream.HeaderTTL: {strconv.FormatInt(ttlSeconds(o.TTL), 10) + "s"}}
 	}
 	if o.ContentType != "" {
 		if h == nil {
 			h = nats.Header{}
 		}
-		h[headerContentType] = []string{o.ContentType}
+		h[kvstream.HeaderContentType] = []string{o.ContentType}
 	}
 	return h
 }

@@ -1,4 +1,4 @@
-package natskv
+package kvstream
 
 import (
 	"context"
@@ -26,105 +26,84 @@ const deliverInactive = 10 * time.Second
 // A cluster places a consumer on any replica, and one that lags would deliver a stale message. So such a replica only
 // shows whether the message is small enough to ask the leader. No consumer proves that a key is absent: while the
 // server replaces the key's message, it has none to deliver.
-func (b *Bucket) readLarge(ctx context.Context, req jsclient.MsgGetRequest) (jsclient.StoredMsg, error) {
+func (st *Stream) readLarge(ctx context.Context, req jsclient.MsgGetRequest) (jsclient.StoredMsg, error) {
 	var listKey any
 	if req.LastFor != "" && !strings.HasSuffix(req.LastFor, ">") {
 		listKey = map[string]string{"subjects_filter": req.LastFor}
 	}
 	for large, patience := false, jsclient.ResendEvery/2; ; {
-		info, err := b.api.StreamInfoWith(ctx, b.stream, listKey)
+		info, err := st.API.StreamInfoWith(ctx, st.Name, listKey)
 		if err != nil {
 			return jsclient.StoredMsg{}, err
 		}
 		isListed := len(info.State.Subjects) > 0
-		anyReplyFits := jsapi.Local(b.api.Conn, info) || b.isSmall(info.State.Bytes)
+		anyReplyFits := jsapi.Local(st.API.Conn, info) || st.IsSmall(info.State.Bytes)
 		if anyReplyFits || (listKey != nil && !isListed) {
 			break
 		}
-		msg, onLeader, err := b.deliver(ctx, info, req, large, patience)
+		msg, onLeader, err := st.deliver(ctx, info, req, large, patience)
 		hasNoOtherWay := errors.Is(err, nats.ErrPermissionViolation) || jsclient.Code(err) == jsclient.CodeConsumerLimit
 		if errors.Is(err, jsclient.ErrNoDelivery) {
-			patience = min(2*patience, b.cfg.Timeout) // the link may only be slow
+			patience = min(2*patience, st.Timeout) // the link may only be slow
 		} else if err != nil && !hasNoOtherWay {
 			return jsclient.StoredMsg{}, err
 		} else if onLeader && msg.Seq != 0 {
 			return msg, nil
 		}
-		large = large || !b.isSmall(msg.Size())
+		large = large || !st.IsSmall(msg.Size())
 		showsSize := msg.Seq != 0 || !isListed
 		if hasNoOtherWay || (err == nil && showsSize && (onLeader || !large)) {
 			break
 		}
-		if err := backoff.Sleep(ctx, writeWaitFirst); err != nil {
+		if err := backoff.Sleep(ctx, WriteWaitFirst); err != nil {
 			return jsclient.StoredMsg{}, err
 		}
 	}
-	msg, _, err := b.api.Message(ctx, b.stream, req)
+	msg, _, err := st.API.Message(ctx, st.Name, req)
 	return msg, err
 }
 
 // deliver has a new consumer deliver the message for req, within patience. That is zero if the consumer has none, or if
 // needsLeader is set and the consumer is on another replica.
-func (b *Bucket) deliver(
+func (st *Stream) deliver(
 	ctx context.Context, info *jetstream.StreamInfo, req jsclient.MsgGetRequest, needsLeader bool, patience time.Duration,
 ) (msg jsclient.StoredMsg, onLeader bool, err error) {
-	c := b.newConsumerConfig(&info.Config, kv.AllKeys(), "last")
+	c := st.NewConsumerConfig(&info.Config, kv.AllKeys(), "last")
 	c.FilterSubject = req.LastFor
 	if req.LastFor == "" {
 		c.DeliverPolicy, c.OptStartSeq = "by_start_sequence", req.Seq
 		c.FilterSubject = strings.TrimPrefix(req.NextFor, ">")
 	}
-	if denied := b.consumerDenied.Load(); denied != nil && time.Since(*denied) < jsclient.MaxBackoff {
+	if denied := st.consumerDenied.Load(); denied != nil && time.Since(*denied) < jsclient.MaxBackoff {
 		return msg, false, nats.ErrPermissionViolation
 	}
-	nc := b.api.Conn
+	nc := st.API.Conn
 	sub, err := nc.SubscribeSync(nc.NewInbox() + ".0")
 	if err != nil {
 		return msg, false, err
 	}
 	defer func() { _ = sub.Unsubscribe() }()
 	c.InactiveThreshold = min(c.InactiveThreshold, deliverInactive)
-	state, err := b.api.CreateConsumer(ctx, info, c)
+	state, err := st.API.CreateConsumer(ctx, info, c)
 	if errors.Is(err, nats.ErrPermissionViolation) { // the server logs each denial
-		b.consumerDenied.Store(new(time.Now()))
+		st.consumerDenied.Store(new(time.Now()))
 	}
 	if err != nil {
 		return msg, false, fmt.Errorf("create consumer: %w", err)
 	}
-	consumer := b.stream + "." + state.Name
-	defer func() { _ = nc.PublishRequest(b.api.Prefix+"CONSUMER.DELETE."+consumer, nc.NewRespInbox(), nil) }()
+	consumer := st.Name + "." + state.Name
+	defer func() { _ = nc.PublishRequest(st.API.Prefix+"CONSUMER.DELETE."+consumer, nc.NewRespInbox(), nil) }()
 	onLeader = info.Config.Replicas <= 1 || info.Cluster == nil || state.Cluster.Leader == info.Cluster.Leader
 	if needsLeader && !onLeader {
 		return msg, false, nil
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, patience, jsclient.ErrNoDelivery)
 	defer cancel()
-	if msg, err = b.api.PullOne(ctx, consumer, sub); err != nil {
+	if msg, err = st.API.PullOne(ctx, consumer, sub); err != nil {
 		return msg, false, fmt.Errorf("pull a message: %w", err)
 	}
 	if exact := req.LastFor == "" && req.NextFor == ""; msg.Seq < req.Seq || (exact && msg.Seq != req.Seq) {
 		msg = jsclient.StoredMsg{}
 	}
 	return msg, onLeader, nil
-}
-
-// newConsumerConfig returns the settings of a consumer of this package, within the stream's limits.
-func (b *Bucket) newConsumerConfig(stream *jetstream.StreamConfig, scope kv.Scope, deliver string) jsclient.ConsumerConfig {
-	c := jsclient.ConsumerConfig{
-		DeliverPolicy: deliver, AckPolicy: "none", ReplayPolicy: "instant",
-		InactiveThreshold: b.cfg.Watch.InactiveThreshold, Replicas: 1, MemoryStorage: true,
-	}
-	if limit := stream.ConsumerLimits.InactiveThreshold; limit > 0 {
-		c.InactiveThreshold = min(c.InactiveThreshold, limit)
-	}
-	filters, _ := scope.Filters()
-	for i, f := range filters {
-		filters[i] = b.prefix + f
-	}
-	if len(filters) == 1 {
-		c.FilterSubject = filters[0]
-	} else {
-		c.FilterSubjects = filters
-	}
-	return c
 }

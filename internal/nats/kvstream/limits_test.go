@@ -1,4 +1,4 @@
-package natskv
+package kvstream
 
 import (
 	"testing"
@@ -30,7 +30,7 @@ func TestLimits(t *testing.T) {
 			t.Errorf("%s: %d bytes, %d messages", name, bytes, messages)
 		}
 	}
-	info := (&Bucket{name: "b"}).logInfo(&jetstream.StreamInfo{Config: both, State: jetstream.StreamState{Bytes: 7}})
+	info := new(Stream).LogInfo(&jetstream.StreamInfo{Config: both, State: jetstream.StreamState{Bytes: 7}})
 	if info.Bytes != 7 || info.MaxBytes != 1000 || info.MaxMessages != 10 {
 		t.Errorf("%+v", info)
 	}

@@ -1,4 +1,4 @@
-package natskv
+package kvstream
 
 import (
 	"bytes"
@@ -24,13 +24,13 @@ var opSpec = []struct {
 	{"*", "PURGE", kv.OpPurge, kv.ReasonUser},
 }
 
-func specOp(reason, operation string, empty bool, puts EmptyPut) (kv.Op, kv.Reason) {
+func specOp(reason, operation string, empty, emptyIsTombstone bool) (kv.Op, kv.Reason) {
 	for _, row := range opSpec {
 		if (row.reason == "*" || row.reason == reason) && (row.operation == "*" || row.operation == operation) {
 			return row.op, row.why
 		}
 	}
-	if empty && puts == EmptyPutIsTombstone {
+	if empty && emptyIsTombstone {
 		return kv.OpDelete, kv.ReasonUser
 	}
 	return kv.OpPut, kv.ReasonUser
@@ -51,9 +51,9 @@ func FuzzStoredHeaders(f *testing.F) {
 	}
 	at := time.Unix(1700000000, 7)
 	f.Fuzz(func(t *testing.T, block, data []byte) {
-		for _, puts := range []EmptyPut{EmptyPutIsValue, EmptyPutIsTombstone} {
-			b := &Bucket{prefix: "$KV.b.", cfg: BucketConfig{EmptyPut: puts}}
-			u, err := b.decodeStored(jsclient.StoredMsg{Subject: "$KV.b.k", Seq: 9, Header: block, Data: data, Time: at})
+		for _, deletes := range []bool{false, true} {
+			b := &Stream{Prefix: "$KV.b.", Config: Config{EmptyIsTombstone: deletes}}
+			u, err := b.DecodeStored(jsclient.StoredMsg{Subject: "$KV.b.k", Seq: 9, Header: block, Data: data, Time: at})
 			if err != nil {
 				return // refused, and so nothing was decided
 			}
@@ -66,8 +66,8 @@ func FuzzStoredHeaders(f *testing.F) {
 					t.Fatal(err)
 				}
 			}
-			op, why := specOp(first(h, "Nats-Marker-Reason"), first(h, "KV-Operation"), len(data) == 0, puts)
-			if u.Op != op || u.Reason != why || u.ContentType != first(h, "Content-Type") {
+			op, why := specOp(Header(h, "Nats-Marker-Reason"), Header(h, "KV-Operation"), len(data) == 0, deletes)
+			if u.Op != op || u.Reason != why || u.ContentType != Header(h, "Content-Type") {
 				t.Fatalf("%q with %d bytes: %v for %v, content type %q; want %v for %v", block, len(data), u.Op, u.Reason, u.ContentType, op, why)
 			}
 		}
@@ -77,16 +77,16 @@ func FuzzStoredHeaders(f *testing.F) {
 // TestAnIDCostsTheDecoderNoAllocation also logs what nats.go allocates for the header, before a watch sees it.
 func TestAnIDCostsTheDecoderNoAllocation(t *testing.T) {
 	const id = "Nats-Msg-Id: 0123456789012345678901\r\n"
-	const condition = headerExpectedSeq + ": 7\r\n"
+	const condition = HeaderExpectedSeq + ": 7\r\n"
 	for _, lines := range []string{id, condition, condition + id} {
 		block := []byte("NATS/1.0\r\n" + lines + "\r\n")
 		var h nats.Header
 		theirs := testing.AllocsPerRun(100, func() { h, _ = nats.DecodeHeadersMsg(block) })
 		t.Logf("%q: %v allocations in nats.go", lines, theirs)
-		b, u := new(Bucket), new(kv.Update)
+		b, u := new(Stream), new(kv.Update)
 		got := testing.AllocsPerRun(100, func() {
-			b.noteMarker(h)
-			b.applyHeaders(u, h, statedSize(h, block))
+			b.NoteMarker(h)
+			b.ApplyHeaders(u, h, StatedSize(h, block))
 		})
 		if got != 0 {
 			t.Errorf("%q: got %v allocations, want 0", lines, got)

@@ -1,0 +1,139 @@
+package kvstream
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/nats/jsclient"
+	"github.com/typedfold/fold/internal/sys/backoff"
+)
+
+const (
+	WriteWaitFirst = 5 * time.Millisecond
+	// replyLost is when a reply counts as lost although the leader is the same, as after a leaf node has reconnected.
+	// A leader that is only slow should have answered by then, since a refusal of the next attempt proves less.
+	replyLost = 6 * time.Second
+)
+
+// silenceLife is how long a replica that was silent counts as silent, before the stream's info is read again.
+const silenceLife = time.Second
+
+var (
+	ErrNoLeader      = errors.New("the bucket has no stream leader that accepts writes")
+	ErrLeaderChanged = errors.New("the bucket's stream leader changed")
+	ErrNoReply       = errors.New("the bucket's stream leader answers requests, but has not answered the write")
+)
+
+// readAgain reports whether a write's read failed only because the connection moved to another server.
+func (st *Stream) readAgain(ctx context.Context, err error) bool {
+	if st.API.IsUrgent(ctx) { // it does not wait for the connection, since a second one may be quicker
+		return errors.Is(err, nats.ErrDisconnected) && backoff.Sleep(ctx, WriteWaitFirst) == nil
+	}
+	return errors.Is(err, nats.ErrDisconnected) && ctx.Err() == nil && st.Connected(ctx) == nil
+}
+
+// AskLeader waits until the settings are those that a stream leader has reported since a time. All waiting writes share
+// one request.
+func (st *Stream) AskLeader(ctx context.Context, since time.Time) error {
+	select {
+	case st.asking <- struct{}{}:
+		defer func() { <-st.asking }()
+	case <-ctx.Done():
+		return st.API.WithDialFailure(ctx.Err())
+	}
+	for !st.Settings.Load().ReadAt.After(since) {
+		if _, err := st.ReadSettings(ctx); !errors.Is(err, nats.ErrDisconnected) || ctx.Err() != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// AwaitLeader waits while the bucket is known to have no leader. Behind a leaf node or an import, no server reports
+// that nobody has got a message, so its outcome would be unknown.
+func (st *Stream) AwaitLeader(ctx context.Context) error {
+	since := st.API.Reach.Leaderless.Load()
+	if since == nil || st.API.Heartbeats || st.API.IsUrgent(ctx) {
+		return nil
+	}
+	if err := st.AskLeader(ctx, *since); err != nil && ctx.Err() != nil {
+		return bucket.NotWritten(fmt.Errorf("%w: %w", ErrNoLeader, err))
+	}
+	return nil // after any other error, the attempt itself finds out what is wrong
+}
+
+// WhileLeading returns a context that also ends, with ErrLeaderChanged, when an answer is overdue and the stream has a
+// new leader. The answer of a leader that hung or was cut off would never come.
+//
+// While the caller can repeat its write, the context ends sooner, and also with ErrNoReply.
+func (st *Stream) WhileLeading(ctx context.Context, repeatsUntil time.Time) (_ context.Context, stop func()) {
+	if st.Unreplicated() {
+		return ctx, func() {}
+	}
+	reach, sent := st.API.Reach, time.Now()
+	before, acked, patience := cmp.Or(reach.LastInfo(), st.Settings.Load().StreamInfo), reach.Acked.Load(), jsclient.ResendEvery
+	if reach.IsReplicated() && !st.API.Heartbeats {
+		patience = reach.ReplyPatience()
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	overdue := time.AfterFunc(patience, func() {
+		since := sent.Add(patience / 2)
+		if reach.Acked.Load() == acked && !st.Settings.Load().ReadAt.After(since) {
+			reach.NoteLeaderless()
+		}
+		for changed := false; ctx.Err() == nil; {
+			err := st.AskLeader(ctx, since) // without an answer the write goes on waiting
+			since = time.Now()
+			leader := jsclient.LeaderOf(st.Settings.Load().StreamInfo)
+			changed = changed || (err == nil && leader != "" && leader != jsclient.LeaderOf(before))
+			repeats := since.Add(patience).Before(repeatsUntil)
+			switch waited := since.Sub(sent); {
+			case st.Unreplicated():
+				return
+			case err != nil:
+			case changed && (repeats || waited >= jsclient.ResendEvery):
+				cancel(ErrLeaderChanged)
+			case repeats && waited >= replyLost:
+				if backoff.Sleep(ctx, patience) == nil { // after a stall, both replies come at once
+					cancel(ErrNoReply)
+				}
+			}
+			_ = backoff.Sleep(ctx, jsclient.ResendEvery/2)
+		}
+	})
+	return ctx, func() {
+		overdue.Stop()
+		cancel(nil)
+	}
+}
+
+// HadSoleLeader reports whether no deposed leader can have answered during a span. It reads the stream's info, unless
+// another caller has done so since.
+//
+// The info of a mirror whose origin can't be read says nothing about the origin's leader, so that one is trusted.
+func (st *Stream) HadSoleLeader(ctx context.Context, during bucket.Span) (bool, error) {
+	unanimity, settings := st.API.Reach.Unanimity(), st.Settings.Load()
+	if st.Unreplicated() || settings.Config.Mirror != nil {
+		return true, nil
+	}
+	if unanimity.Covers(during) || st.API.Reach.Tenure().Covers(during) {
+		return true, nil
+	}
+	if settings.Config.Replicas > 1 && !unanimity.MayCover(during) && time.Since(settings.ReadAt) < silenceLife {
+		return false, nil
+	}
+	info, err := st.ReadSettings(ctx)
+	switch {
+	case err == nil:
+		return info.Config.Replicas <= 1 || st.API.Reach.Unanimity().Covers(during), nil
+	case st.Settings.Load().Config.Replicas <= 1 && !st.API.Reach.IsReplicated(): // nothing says that it has gained any
+		return true, nil
+	}
+	return false, err
+}

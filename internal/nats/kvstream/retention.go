@@ -1,0 +1,105 @@
+package kvstream
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
+)
+
+// reservedKeys matches the keys that this library writes for itself.
+const reservedKeys = "_fold.*.*"
+
+// InfoWithReserved reads the stream's info, with the number of messages of each reserved key.
+func (st *Stream) InfoWithReserved(ctx context.Context) (*jetstream.StreamInfo, error) {
+	return st.API.StreamInfoWith(ctx, st.Name, ListReserved(st.Prefix))
+}
+
+// ListReserved returns the body of a request for stream info that lists the reserved keys under a prefix.
+func ListReserved(prefix string) any {
+	return map[string]string{"subjects_filter": prefix + reservedKeys}
+}
+
+// originSilence is how long a connected mirror may receive nothing. Its origin sends a heartbeat every second.
+const originSilence = 3 * time.Second
+
+func (st *Stream) LogInfo(info *jetstream.StreamInfo) kv.LogInfo {
+	st.Unlimited.Store(info.Config.MaxBytes <= 0 && info.Config.MaxMsgs <= 0 && info.Config.Mirror == nil)
+	maxBytes, maxMessages := limits(&info.Config)
+	mirror := cmp.Or(info.Mirror, &jetstream.StreamSourceInfo{Active: -1}) // -1 means never
+	var reserved uint64
+	for _, messages := range info.State.Subjects {
+		reserved += messages
+	}
+	return kv.LogInfo{
+		Reserved:  reserved,
+		Fenced:    info.State.Subjects[st.Prefix+kv.FenceKey(0)] > 0,
+		Mirror:    info.Config.Mirror != nil,
+		Connected: mirror.Active >= 0 && mirror.Active < originSilence,
+		Lag:       mirror.Lag,
+		Batches:   info.Config.AllowAtomicPublish || info.Config.Mirror != nil,
+		Bucket:    st.Bucket,
+		Created:   info.Created,
+		First:     info.State.FirstSeq,
+		Last:      info.State.LastSeq,
+		LastTime:  info.State.LastTime,
+		Messages:  info.State.Msgs,
+		Subjects:  info.State.NumSubjects,
+		Consumers: info.State.Consumers,
+		Bytes:     info.State.Bytes,
+		MaxBytes:  maxBytes, MaxMessages: maxMessages,
+		ServerTime: info.TimeStamp,
+		Retention:  st.Retention(info),
+		Markers: protocol.MarkerRules{
+			Purge:      !info.Config.DenyPurge,
+			Delete:     !info.Config.DenyDelete,
+			Rollup:     info.Config.AllowRollup,
+			MessageTTL: info.Config.AllowMsgTTL,
+			MarkerTTL:  MarkerLife(&info.Config).Nanoseconds(),
+		},
+	}
+}
+
+// NoteTTLs updates ignoresTTL. A stream that has lost its sources still has their messages.
+func (st *Stream) NoteTTLs(c *jetstream.StreamConfig) {
+	if c.AllowMsgTTL || c.Mirror != nil || len(c.Sources) > 0 {
+		st.ignoresTTL.Store(!c.AllowMsgTTL)
+	}
+}
+
+// Retention returns what the stream can evict.
+func (st *Stream) Retention(info *jetstream.StreamInfo) kv.Retention {
+	c := &info.Config
+	st.NoteTTLs(c)
+	ttls := c.AllowMsgTTL && (!st.NoTTLs || st.sawTTL.Load() || c.SubjectDeleteMarkerTTL > 0)
+	byInterest := c.Retention != jetstream.LimitsPolicy
+	r := kv.Retention{
+		EvictsInside:  ttls || byInterest,
+		EvictsByLimit: byInterest || DiscardsOld(c),
+		First:         info.State.FirstSeq,
+		Complete:      info.State.Msgs == info.State.LastSeq,
+		History:       c.MaxMsgsPerSubject != 1,
+		MaxAge:        c.MaxAge,
+	}
+	r.EvictsCurrentValues = c.MaxAge > 0 || r.EvictsInside || r.EvictsByLimit
+	if !r.EvictsInside && !r.EvictsByLimit {
+		r.AgeLimit = c.MaxAge
+	}
+	return r
+}
+
+func DiscardsOld(c *jetstream.StreamConfig) bool {
+	return c.Discard == jetstream.DiscardOld && (c.MaxBytes > 0 || c.MaxMsgs > 0)
+}
+
+// limits returns the size limits if they are the only cause of eviction, and otherwise zeros.
+func limits(c *jetstream.StreamConfig) (bytes, messages uint64) {
+	if !DiscardsOld(c) || c.MaxAge > 0 || c.AllowMsgTTL || c.Retention != jetstream.LimitsPolicy {
+		return 0, 0
+	}
+	return uint64(max(c.MaxBytes, 0)), uint64(max(c.MaxMsgs, 0))
+}

@@ -15,6 +15,7 @@ import (
 	"github.com/typedfold/fold/internal/fold/bulk"
 	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/internal/nats/kvstream"
+	"github.com/typedfold/fold/internal/nats/kvwatch"
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -33,7 +34,7 @@ func (l bulkLog) MayHaveTwoLeaders() bool { return l.b.api.Reach.MayHaveTwoLeade
 func (l bulkLog) IsDisconnect(err error) bool { return errors.Is(err, nats.ErrDisconnected) }
 
 func (l bulkLog) List(ctx context.Context, scope kv.Scope, visit func(*kv.Update)) error {
-	return l.b.list(ctx, scope, openEntries, func(u *kv.Update) bool {
+	return l.b.watches.List(ctx, scope, kvwatch.Entries, func(u *kv.Update) bool {
 		visit(u)
 		return true
 	})

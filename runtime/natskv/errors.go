@@ -60,25 +60,3 @@ func isOverloaded(err error) bool {
 	api, ok := errors.AsType[*APIError](err)
 	return ok && api.Code == tooManyRequests
 }
-
-// lostError ends a watch that can be reopened. It matches kv.ErrWatchLost.
-type lostError struct {
-	bucket string
-	why    string
-	err    error
-	// ofReplica is true if the error also matches bucket.ErrReplicaLost.
-	ofReplica bool
-}
-
-func (e *lostError) Error() string {
-	if e.err != nil {
-		return fmt.Sprintf("bucket %q: watch lost: %s: %v", e.bucket, e.why, e.err)
-	}
-	return fmt.Sprintf("bucket %q: watch lost: %s", e.bucket, e.why)
-}
-
-func (e *lostError) Is(target error) bool {
-	return target == kv.ErrWatchLost || e.ofReplica && target == bucket.ErrReplicaLost
-}
-
-func (e *lostError) Unwrap() error { return e.err }

@@ -112,6 +112,6 @@ func (b *Bucket) Info(ctx context.Context) (kv.LogInfo, error) {
 	if err != nil {
 		return kv.LogInfo{}, fmt.Errorf("log info: %w", jsclient.AsBucketError(b.name, err))
 	}
-	b.offer(info)
+	b.watches.Offer(info)
 	return b.stream.LogInfo(info), nil
 }

@@ -4,12 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/typedfold/fold/internal/fold/settle"
 	"github.com/typedfold/fold/internal/nats/jsclient"
@@ -20,15 +18,7 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-const (
-	// lookaheadReads limits the concurrent requests of HasAfter.
-	lookaheadReads = 64
-)
-
-var (
-	_ kv.Syncer    = (*Bucket)(nil)
-	_ kv.Lookahead = (*watch)(nil)
-)
+var _ kv.Syncer = (*Bucket)(nil)
 
 // Head implements kv.Syncer. In a replicated bucket it stores a delete marker on a reserved key, since nats-server confirms
 // no read with a quorum. While many nodes do that, they share their markers. It refuses a bucket that mirrors or sources another.
@@ -85,9 +75,9 @@ func (b *Bucket) readHead(ctx context.Context) (*jetstream.StreamInfo, time.Dura
 
 // confirmedHead passes a confirmed head to the watches, and returns it as the result of Head.
 func (b *Bucket) confirmedHead(info *jetstream.StreamInfo, took time.Duration) kv.LogInfo {
-	b.offer(info)
+	b.watches.Offer(info)
 	head := b.stream.LogInfo(info)
-	reading := pace.Reading{Took: took, Consumers: head.Consumers, Head: head.Last, Replicated: info.Config.Replicas > 1, SeesMarkers: b.watchesAllKeys()}
+	reading := pace.Reading{Took: took, Consumers: head.Consumers, Head: head.Last, Replicated: info.Config.Replicas > 1, SeesMarkers: b.watches.WatchesAllKeys()}
 	head.Askers = b.api.Crowd.Asked(reading, time.Now())
 	return head
 }
@@ -121,16 +111,6 @@ func answerOf(info *jetstream.StreamInfo) settle.Answer {
 	return settle.Answer{Leader: jsclient.LeaderOf(info), At: kvstream.Nanos(info.TimeStamp), LastAt: kvstream.Nanos(info.State.LastTime)}
 }
 
-// watchesAllKeys reports whether an open watch has no scope.
-func (b *Bucket) watchesAllKeys() bool {
-	for w := range b.watches.Range {
-		if w.(*watch).req.Scope.IsAll() {
-			return true
-		}
-	}
-	return false
-}
-
 // storeMarker stores the marker of Head. It names its sender, so that folds can count the nodes that ask.
 func (b *Bucket) storeMarker(ctx context.Context) (kv.Version, error) {
 	_, h := deleteHeader(false)
@@ -140,37 +120,4 @@ func (b *Bucket) storeMarker(ctx context.Context) (kv.Version, error) {
 		err = fmt.Errorf("bucket %q is replicated, so a reader also needs the role syncer: %w", b.name, err)
 	}
 	return proof, err
-}
-
-// HasAfter implements kv.Lookahead.
-func (w *watch) HasAfter(ctx context.Context, rev uint64) (found bool, err error) {
-	if found = w.lastDelivery().Scanned > rev; !found {
-		if found, err = w.storedAfter(ctx, rev); err != nil {
-			return false, &lostError{bucket: w.b.name, why: "the end of a batch can't be checked", err: err}
-		}
-	}
-	if found {
-		w.AskDrained(0)
-	}
-	return found, nil
-}
-
-// storedAfter reports whether a message after rev matches one of the watch's filters. STREAM.MSG.GET takes one filter, and the
-// server does not answer it while it stores a batch.
-func (w *watch) storedAfter(ctx context.Context, rev uint64) (bool, error) {
-	var found atomic.Bool
-	g, ctx := errgroup.WithContext(ctx)
-	g.SetLimit(lookaheadReads)
-	filters, _ := w.req.Scope.Filters()
-	for _, filter := range filters {
-		g.Go(func() error {
-			_, ok, err := w.b.stream.Read(ctx, jsclient.MsgGetRequest{Seq: rev + 1, NextFor: w.b.stream.Prefix + filter})
-			if ok {
-				found.Store(true)
-			}
-			return err
-		})
-	}
-	err := g.Wait()
-	return found.Load(), err
 }

@@ -1,4 +1,4 @@
-package natskv
+package kvwatch
 
 import (
 	"fmt"
@@ -7,7 +7,6 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/nats/kvstream"
 	"github.com/typedfold/fold/internal/natsperm"
@@ -50,7 +49,7 @@ func (w *watch) onMessage(m *nats.Msg) {
 	if w.in.lost != nil {
 		return
 	}
-	if n := len(w.b.stream.Prefix); len(m.Subject) > n && m.Subject[:n] == w.b.stream.Prefix {
+	if n := len(w.stream.Prefix); len(m.Subject) > n && m.Subject[:n] == w.stream.Prefix {
 		w.deliverLocked(m, m.Subject[n:])
 	} else {
 		w.in.status = liveness{activity: w.in.activity, at: time.Now()}
@@ -82,24 +81,24 @@ func (w *watch) deliverLocked(m *nats.Msg, key string) {
 		late := w.isLate(ack.StreamSeq, ack.UnixNano)
 		w.in.lagged = w.in.lagged || ack.StreamSeq != w.in.last.rev+1 && (late || w.in.late)
 		w.in.late = late
-		w.b.api.Reach.NoteStored(ack.StreamSeq)
+		w.stream.API.Reach.NoteStored(ack.StreamSeq)
 		w.in.gapped = w.in.gapped || ack.StreamSeq != w.in.last.rev+1
 		w.in.last = mark{received: ack.ConsumerSeq, rev: ack.StreamSeq, pending: ack.Pending, nano: ack.UnixNano}
 	}
 	if m.Size() > w.largestGet && w.largestGet > 0 {
-		bucket.LargeKeysOf(w.b).Add(key)
+		w.stream.LargeKeys.Add(key)
 	}
 	if w.exact || w.req.Scope.Contains(key) {
 		if n := len(w.in.updates); n == cap(w.in.updates) { // append grows a large slice by only a quarter
-			w.in.updates = slices.Grow(w.in.updates, max(min(n, w.b.cfg.Watch.Batch+1-n), 1))
+			w.in.updates = slices.Grow(w.in.updates, max(min(n, w.src.cfg.Batch+1-n), 1))
 		}
 		w.in.updates = append(w.in.updates, kv.Update{
 			Key: key, Value: m.Data, Version: kv.Revision(ack.StreamSeq), UnixNano: ack.UnixNano, Op: kv.OpPut, Reason: kv.ReasonUser,
 		})
 		w.in.bytes += len(key) + len(m.Data)
 		if m.Header != nil || len(m.Data) == 0 {
-			w.b.stream.NoteMarker(m.Header)
-			w.b.stream.ApplyHeaders(&w.in.updates[len(w.in.updates)-1], m.Header, kvstream.StatedSize(m.Header, m.Data))
+			w.stream.NoteMarker(m.Header)
+			w.stream.ApplyHeaders(&w.in.updates[len(w.in.updates)-1], m.Header, kvstream.StatedSize(m.Header, m.Data))
 		}
 		if len(w.in.updates) == 1 {
 			w.signal()
@@ -126,7 +125,7 @@ func (w *watch) isLate(rev uint64, written int64) bool {
 
 // pullLocked keeps a request open unless a full batch waits for the reader.
 func (w *watch) pullLocked() {
-	c := &w.b.cfg.Watch
+	c := &w.src.cfg
 	if w.in.paused = len(w.in.updates) > c.Batch || w.in.bytes > c.MaxBytes; w.in.paused || w.in.lost != nil {
 		return
 	}

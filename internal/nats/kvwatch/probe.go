@@ -1,4 +1,4 @@
-package natskv
+package kvwatch
 
 import (
 	"cmp"
@@ -110,11 +110,11 @@ func (w *watch) dueProbeLocked(now time.Time) probeKind {
 
 // probeInterval returns the time between the probes of an idle watch.
 func (w *watch) probeInterval() time.Duration {
-	if w.b.cfg.Watch.ProbeEvery != 0 {
+	if w.src.cfg.ProbeEvery != 0 {
 		return w.probeEvery()
 	}
 	share := pace.Probe
-	if w.b.api.Reach.IsReplicated() {
+	if w.stream.API.Reach.IsReplicated() {
 		share = pace.ReplicatedProbe
 	}
 	return pace.Interval(w.probeEvery(), share, int(w.nodes.Load()))
@@ -215,10 +215,10 @@ func (w *watch) lastDelivery() jsapi.Position {
 
 // boundsOrLose is bounds, and ends the watch of a replicated bucket if no leader answers in time.
 func (w *watch) boundsOrLose(ctx context.Context) (*jetstream.StreamInfo, error) {
-	if !w.b.api.Reach.IsReplicated() {
+	if !w.stream.API.Reach.IsReplicated() {
 		return w.bounds(ctx)
 	}
-	defer w.b.api.OnStall(bucket.ElectionWait, func() {
+	defer w.stream.API.OnStall(bucket.ElectionWait, func() {
 		w.lose(fmt.Sprintf("no answer from the bucket's stream leader for %v", bucket.ElectionWait), nil)
 	})()
 	return w.bounds(ctx)
@@ -227,7 +227,7 @@ func (w *watch) boundsOrLose(ctx context.Context) (*jetstream.StreamInfo, error)
 // awaitPosition waits until the consumer has read the log up to head. It ends the watch if the consumer does not get
 // there and delivers nothing: its server is down, or its replica is cut off.
 func (w *watch) awaitPosition(ctx context.Context, head uint64, reconnected bool) (jsapi.Position, error) {
-	a, last := w.b.api, w.lastDelivery()
+	a, last := w.stream.API, w.lastDelivery()
 	scope := w.req.Scope.String()
 	stored, _ := a.Reach.Stalls.Load(scope)
 	stalls, _ := stored.(int)
@@ -245,7 +245,7 @@ func (w *watch) awaitPosition(ctx context.Context, head uint64, reconnected bool
 		w.loseConsumerLocked(fmt.Sprintf("the consumer has not reached revision %d within %v", head, patience), nil)
 	}))()
 	if reconnected { // a server that has restarted does not answer pull requests for the consumers that it lost
-		if err := a.Request(ctx, "CONSUMER.INFO."+w.b.stream.Name+"."+w.consumer, nil, nil); err != nil {
+		if err := a.Request(ctx, "CONSUMER.INFO."+w.stream.Name+"."+w.consumer, nil, nil); err != nil {
 			return jsapi.Position{}, err
 		}
 	}
@@ -293,12 +293,12 @@ func (w *watch) requestPosition(head uint64, last jsapi.Position, heartbeat time
 		return jsapi.Position{}, errDelivering
 	}
 	body := fmt.Appendf(nil, `{"batch":1,"max_bytes":1,"expires":%d,"idle_heartbeat":%d}`, 4*heartbeat, heartbeat)
-	return w.in.position, w.b.api.Conn.PublishRequest(w.nextSubject, w.inbox+positionReply, body)
+	return w.in.position, w.stream.API.Conn.PublishRequest(w.nextSubject, w.inbox+positionReply, body)
 }
 
 // bounds reads the stream info, checks that the stream was not replaced, and records its retention.
 func (w *watch) bounds(ctx context.Context) (*jetstream.StreamInfo, error) {
-	info, err := w.b.api.StreamInfo(ctx, w.b.stream.Name)
+	info, err := w.stream.API.StreamInfo(ctx, w.stream.Name)
 	if err != nil {
 		return nil, err
 	}
@@ -313,7 +313,7 @@ func (w *watch) bounds(ctx context.Context) (*jetstream.StreamInfo, error) {
 func (w *watch) noteSettings(info *jetstream.StreamInfo) {
 	w.nodes.Store(int64(info.State.Consumers))
 	w.clock.Store(&serverClock{kvstream.Nanos(info.TimeStamp), time.Now()})
-	w.risk.Note(w.b.stream.Retention(info))
+	w.risk.Note(w.stream.Retention(info))
 	w.noteLeader(info)
 }
 
@@ -368,16 +368,9 @@ func (w *watch) reportCut(probedAt time.Time) {
 
 // probeEvery returns the interval of an idle watch's probes in a small fleet.
 func (w *watch) probeEvery() time.Duration {
-	every := cmp.Or(w.b.cfg.Watch.ProbeEvery, 5*time.Second)
-	if w.b.api.Reach.IsReplicated() { // another replica can take over, so look for failures more often
+	every := cmp.Or(w.src.cfg.ProbeEvery, 5*time.Second)
+	if w.stream.API.Reach.IsReplicated() { // another replica can take over, so look for failures more often
 		return every / 2
 	}
 	return every
-}
-
-// offer passes stream info to the open watches.
-func (b *Bucket) offer(info *jetstream.StreamInfo) {
-	for w := range b.watches.Range {
-		w.(*watch).offer(info)
-	}
 }

@@ -1,4 +1,4 @@
-package natskv
+package kvwatch
 
 import (
 	"fmt"
@@ -44,11 +44,11 @@ func (w *watch) pullSnapshotLocked() error {
 	if s.open > 0 {
 		return nil
 	}
-	fit := min(w.b.cfg.Watch.MaxBytes, w.puller.Share()) / s.size
+	fit := min(w.src.cfg.MaxBytes, w.puller.Share()) / s.size
 	s.open = int(min(uint64(max(fit, 1)), uint64(s.window), s.left))
 	s.window = min(4*s.window, s.maxBatch)
 	body := fmt.Appendf(nil, `{"batch":%d,"expires":%d,"idle_heartbeat":%d}`, s.open, jsclient.PullExpires, snapshotHeartbeat)
-	return w.b.api.Conn.PublishRequest(w.nextSubject, w.inbox+snapshotReply, body)
+	return w.stream.API.Conn.PublishRequest(w.nextSubject, w.inbox+snapshotReply, body)
 }
 
 // endSnapshotLocked handles a request that has ended, or may have, before it was fulfilled.

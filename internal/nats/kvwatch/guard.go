@@ -1,4 +1,4 @@
-package natskv
+package kvwatch
 
 import (
 	"context"
@@ -94,15 +94,15 @@ func (w *watch) guard(ctx context.Context) error {
 	if !w.mustGuard(w.out.end.rev) {
 		return nil
 	}
-	ctx, cancel := w.b.stream.Deadline(ctx)
+	ctx, cancel := w.stream.Deadline(ctx)
 	defer cancel()
 	asked := time.Now()
 	info, err := w.bounds(ctx)
 	switch {
 	case err == errReplaced:
-		return &lostError{bucket: w.b.name, why: "the bucket was re-created"}
+		return &lostError{bucket: w.stream.Bucket, why: "the bucket was re-created"}
 	case err != nil:
-		return &lostError{bucket: w.b.name, why: "a gap in the revisions can't be checked", err: err}
+		return &lostError{bucket: w.stream.Bucket, why: "a gap in the revisions can't be checked", err: err}
 	}
 	w.gaps.checkedAt, w.gaps.clock = time.Now(), serverClock{kvstream.Nanos(info.TimeStamp), asked}
 	return w.overrun(ctx, info)
@@ -116,9 +116,9 @@ func (w *watch) overrun(ctx context.Context, now *jetstream.StreamInfo) error {
 		return nil
 	}
 	base := w.gapBase()
-	var err error = &kv.ExpiredError{Bucket: w.b.name, Cursor: kv.CursorAt(base.rev), First: now.State.FirstSeq}
+	var err error = &kv.ExpiredError{Bucket: w.stream.Bucket, Cursor: kv.CursorAt(base.rev), First: now.State.FirstSeq}
 	if !protocol.LiveGapIsExpiry(w.risk.Possible(), base.rev, now.State.FirstSeq) || w.risk.TooYoung(base.nano, kvstream.Nanos(now.TimeStamp)) {
-		err = w.b.checkPinned(ctx, now, kv.CursorAt(base.rev), base.nano)
+		err = w.src.checkPinned(ctx, now, kv.CursorAt(base.rev), base.nano)
 	}
 	if w.req.OnGap == kv.GapReported && errors.Is(err, kv.ErrCursorExpired) {
 		w.out.skipped, err = true, nil
@@ -128,9 +128,9 @@ func (w *watch) overrun(ctx context.Context, now *jetstream.StreamInfo) error {
 
 // gapIsYoung reports whether no message written after writtenAt can have aged out. noted is the age limit, in
 // nanoseconds, that was recorded when the message before the gap was read.
-func (b *Bucket) gapIsYoung(info *jetstream.StreamInfo, writtenAt, noted int64) bool {
+func (src *Source) gapIsYoung(info *jetstream.StreamInfo, writtenAt, noted int64) bool {
 	return protocol.GapHoldsNoEviction(protocol.GapAge{
-		AgeOnly:   b.stream.Retention(info).AgeLimit > 0,
+		AgeOnly:   src.stream.Retention(info).AgeLimit > 0,
 		MaxAge:    info.Config.MaxAge.Nanoseconds(),
 		Noted:     noted,
 		WrittenAt: writtenAt,
@@ -140,7 +140,7 @@ func (b *Bucket) gapIsYoung(info *jetstream.StreamInfo, writtenAt, noted int64) 
 
 // checkPinned returns an *kv.ExpiredError if something after the cursor may have aged out behind a permanent message.
 // Nothing after the cursor was written before writtenAt.
-func (b *Bucket) checkPinned(ctx context.Context, info *jetstream.StreamInfo, cursor kv.Cursor, writtenAt int64) (err error) {
+func (src *Source) checkPinned(ctx context.Context, info *jetstream.StreamInfo, cursor kv.Cursor, writtenAt int64) (err error) {
 	if info.Config.MaxAge == 0 || !info.Config.AllowMsgTTL {
 		return nil
 	}
@@ -149,21 +149,21 @@ func (b *Bucket) checkPinned(ctx context.Context, info *jetstream.StreamInfo, cu
 		WrittenAt: max(writtenAt, kvstream.Nanos(info.State.FirstTime)), Now: kvstream.Nanos(info.TimeStamp),
 	}, func(rev uint64) (life protocol.Lifetime) {
 		if err == nil && rev != 0 {
-			life, err = b.lifetime(ctx, rev)
+			life, err = src.lifetime(ctx, rev)
 		}
 		return life
 	})
 	switch {
 	case err != nil:
-		return &lostError{bucket: b.name, why: "a gap in the revisions can't be checked", err: err}
+		return &lostError{bucket: src.stream.Bucket, why: "a gap in the revisions can't be checked", err: err}
 	case gap != 0:
-		return &kv.ExpiredError{Bucket: b.name, Cursor: cursor, First: gap + 1}
+		return &kv.ExpiredError{Bucket: src.stream.Bucket, Cursor: cursor, First: gap + 1}
 	}
 	return nil
 }
 
-func (b *Bucket) lifetime(ctx context.Context, rev uint64) (protocol.Lifetime, error) {
-	msg, found, err := b.stream.Read(ctx, jsclient.MsgGetRequest{Seq: rev})
+func (src *Source) lifetime(ctx context.Context, rev uint64) (protocol.Lifetime, error) {
+	msg, found, err := src.stream.Read(ctx, jsclient.MsgGetRequest{Seq: rev})
 	if !found {
 		return protocol.LifetimeOver, err
 	}

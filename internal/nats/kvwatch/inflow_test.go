@@ -1,4 +1,4 @@
-package natskv
+package kvwatch
 
 import (
 	"errors"
@@ -18,17 +18,18 @@ import (
 )
 
 // idleWatch takes in messages without a server: its puller is closed, so it never asks for more.
-func idleWatch(cfg BucketConfig, scope kv.Scope) *watch {
+func idleWatch(scope kv.Scope) *watch {
 	api := jsclient.API{Conn: new(nats.Conn), Reach: new(jsclient.Reach), Leftovers: new(jsclient.Leftovers)}
 	stream := kvstream.New(kvstream.Config{API: api, Name: "KV_b", Bucket: "b", LargeKeys: new(bucket.LargeKeys)})
-	stream.Prefix = "$KV.b."
-	stream.EmptyIsTombstone = cfg.EmptyPut == EmptyPutIsTombstone
-	b := &Bucket{name: "b", stream: stream, cfg: cfg.withDefaults(), api: &stream.API}
-	w := &watch{b: b, req: kv.OpenRequest{Scope: scope}, inbox: "_INBOX.x", wake: make(chan struct{}, 1), relist: true, listing: true}
+	stream.Prefix, stream.Timeout = "$KV.b.", time.Minute
+	src := New(nil, stream, Config{Batch: 10_000, MaxBytes: 8 << 20, Heartbeat: 5 * time.Second, ProbeEvery: time.Hour})
+	w := &watch{
+		src: src, stream: stream, req: kv.OpenRequest{Scope: scope}, inbox: "_INBOX.x",
+		wake: make(chan struct{}, 1), relist: true, listing: true,
+	}
 	_, w.exact = scope.Filters()
 	w.puller = pullbudget.New(new(nats.Conn), pullbudget.Config{})
 	w.puller.Close()
-	b.cfg.Watch.ProbeEvery = time.Hour
 	w.plan.received = unprobed
 	return w
 }
@@ -55,7 +56,7 @@ func next(t *testing.T, w *watch) (kv.Delivery, error) {
 }
 
 func TestUnparsableReplyIsNoPosition(t *testing.T) {
-	w := idleWatch(BucketConfig{}, kv.AllKeys())
+	w := idleWatch(kv.AllKeys())
 	w.onMessage(delivery(5, 1, 2))
 	bad := delivery(6, 2, 1)
 	bad.Reply = "$JS.ACK.garbage"
@@ -88,7 +89,7 @@ func TestAHoleEndsTheWatchAfterWhatCameBefore(t *testing.T) {
 		"something without head": {Subject: "_INBOX.x.0"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := idleWatch(BucketConfig{}, kv.AllKeys())
+			w := idleWatch(kv.AllKeys())
 			w.onMessage(delivery(5, 1, 0))
 			w.onMessage(m)
 			w.onMessage(delivery(6, 2, 0)) // too late
@@ -104,7 +105,7 @@ func TestAHoleEndsTheWatchAfterWhatCameBefore(t *testing.T) {
 }
 
 func TestHarmlessStatuses(t *testing.T) {
-	w := idleWatch(BucketConfig{}, kv.AllKeys())
+	w := idleWatch(kv.AllKeys())
 	w.onMessage(delivery(5, 1, 0))
 	w.onMessage(status("100", "Idle Heartbeat", "Nats-Last-Consumer", "1"))
 	w.onMessage(status("408", "Request Timeout", "Nats-Pending-Messages", "7"))
@@ -117,26 +118,28 @@ func TestHarmlessStatuses(t *testing.T) {
 }
 
 func TestHeadersDecideTheKind(t *testing.T) {
+	const emptyIsValue, emptyIsTombstone = false, true
 	for _, c := range []struct {
 		header   nats.Header
 		data     string
-		emptyPut EmptyPut
+		emptyPut bool
 		op       kv.Op
 		reason   kv.Reason
 	}{
-		{nil, "v", EmptyPutIsTombstone, kv.OpPut, kv.ReasonUser},
-		{nil, "", EmptyPutIsValue, kv.OpPut, kv.ReasonUser},
-		{nil, "", EmptyPutIsTombstone, kv.OpDelete, kv.ReasonUser},
-		{nats.Header{"X": {"y"}}, "", EmptyPutIsTombstone, kv.OpDelete, kv.ReasonUser},
-		{nats.Header{"KV-Operation": {"DEL"}}, "", EmptyPutIsValue, kv.OpDelete, kv.ReasonUser},
-		{nats.Header{"KV-Operation": {"PURGE"}}, "", EmptyPutIsValue, kv.OpPurge, kv.ReasonUser},
-		{nats.Header{"Nats-Marker-Reason": {"MaxAge"}}, "", EmptyPutIsTombstone, kv.OpAgedOut, kv.ReasonMaxAge},
-		{nats.Header{"Nats-Marker-Reason": {"Purge"}}, "", EmptyPutIsValue, kv.OpPurge, kv.ReasonPurge},
-		{nats.Header{"Nats-Marker-Reason": {"Remove"}}, "", EmptyPutIsValue, kv.OpDelete, kv.ReasonRemove},
-		{nats.Header{"Nats-Msg-Size": {"5"}}, "", EmptyPutIsTombstone, kv.OpPut, kv.ReasonUser},
-		{nats.Header{"Nats-Msg-Size": {"0"}}, "", EmptyPutIsTombstone, kv.OpDelete, kv.ReasonUser},
+		{nil, "v", emptyIsTombstone, kv.OpPut, kv.ReasonUser},
+		{nil, "", emptyIsValue, kv.OpPut, kv.ReasonUser},
+		{nil, "", emptyIsTombstone, kv.OpDelete, kv.ReasonUser},
+		{nats.Header{"X": {"y"}}, "", emptyIsTombstone, kv.OpDelete, kv.ReasonUser},
+		{nats.Header{"KV-Operation": {"DEL"}}, "", emptyIsValue, kv.OpDelete, kv.ReasonUser},
+		{nats.Header{"KV-Operation": {"PURGE"}}, "", emptyIsValue, kv.OpPurge, kv.ReasonUser},
+		{nats.Header{"Nats-Marker-Reason": {"MaxAge"}}, "", emptyIsTombstone, kv.OpAgedOut, kv.ReasonMaxAge},
+		{nats.Header{"Nats-Marker-Reason": {"Purge"}}, "", emptyIsValue, kv.OpPurge, kv.ReasonPurge},
+		{nats.Header{"Nats-Marker-Reason": {"Remove"}}, "", emptyIsValue, kv.OpDelete, kv.ReasonRemove},
+		{nats.Header{"Nats-Msg-Size": {"5"}}, "", emptyIsTombstone, kv.OpPut, kv.ReasonUser},
+		{nats.Header{"Nats-Msg-Size": {"0"}}, "", emptyIsTombstone, kv.OpDelete, kv.ReasonUser},
 	} {
-		w := idleWatch(BucketConfig{EmptyPut: c.emptyPut}, kv.AllKeys())
+		w := idleWatch(kv.AllKeys())
+		w.stream.EmptyIsTombstone = c.emptyPut
 		m := delivery(1, 1, 0)
 		m.Header, m.Data = c.header, []byte(c.data)
 		w.onMessage(m)
@@ -148,7 +151,8 @@ func TestHeadersDecideTheKind(t *testing.T) {
 }
 
 func TestSilenceEndsTheWatch(t *testing.T) {
-	w := idleWatch(BucketConfig{Watch: WatchConfig{Heartbeat: 20 * time.Millisecond}}, kv.AllKeys())
+	w := idleWatch(kv.AllKeys())
+	w.src.cfg.Heartbeat = 20 * time.Millisecond
 	w.alive.at, w.plan.dataAt, w.plan.probedAt = time.Now(), time.Now(), time.Now()
 	if _, err := next(t, w); !errors.Is(err, kv.ErrWatchLost) {
 		t.Fatalf("error %v", err)
@@ -157,7 +161,7 @@ func TestSilenceEndsTheWatch(t *testing.T) {
 
 // A server visits every key before the first delivery. A watch that gave up meanwhile would never load a large bucket.
 func TestTheFirstDeliveryOfALargeBucketMayTakeLong(t *testing.T) {
-	w := idleWatch(BucketConfig{}, kv.AllKeys())
+	w := idleWatch(kv.AllKeys())
 	w.info.Subjects = 10_000_000
 	lostAfter := func(silence time.Duration) bool {
 		w.checkAlive()
@@ -177,7 +181,7 @@ func TestTheFirstDeliveryOfALargeBucketMayTakeLong(t *testing.T) {
 
 func TestRequestThatEndsDuringASnapshot(t *testing.T) {
 	for scanned, wantLost := range map[string]bool{"8": true, "9": false} {
-		w := idleWatch(BucketConfig{}, kv.AllKeys())
+		w := idleWatch(kv.AllKeys())
 		w.in.snapshot = snapshot{left: 3, open: 3, end: 9}
 		w.onMessage(delivery(5, 1, 2))
 		w.onMessage(status("100", "Idle Heartbeat", "Nats-Last-Consumer", "1", "Nats-Last-Stream", scanned))
@@ -195,7 +199,7 @@ func BenchmarkTakeIn(b *testing.B) {
 	for i := range msgs {
 		msgs[i] = delivery(i+1, i+1, n-i-1)
 	}
-	w := idleWatch(BucketConfig{}, kv.AllKeys())
+	w := idleWatch(kv.AllKeys())
 	d := kv.Delivery{Updates: make([]kv.Update, 0, n)}
 	b.ReportAllocs()
 	defer reportCPU(b, n, cpuTime(b))
@@ -215,7 +219,7 @@ func BenchmarkTakeIn(b *testing.B) {
 
 func TestIdleWatchKeepsNoLargeBuffer(t *testing.T) {
 	const n = 1000
-	w := idleWatch(BucketConfig{}, kv.AllKeys())
+	w := idleWatch(kv.AllKeys())
 	for i := 1; i <= n; i++ {
 		w.onMessage(delivery(i, i, n-i))
 	}

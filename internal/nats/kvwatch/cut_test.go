@@ -1,4 +1,4 @@
-package natskv
+package kvwatch
 
 import (
 	"testing"
@@ -26,7 +26,7 @@ func wantBehind(t *testing.T, w *watch, rev uint64, behind bool) {
 // delivery is marked as behind, and later ones are not.
 func TestADeliveryAfterACutIsMarked(t *testing.T) {
 	t.Run("a connection that was lost", func(t *testing.T) {
-		w := idleWatch(BucketConfig{}, kv.AllKeys())
+		w := idleWatch(kv.AllKeys())
 		w.onMessage(delivery(5, 1, 0))
 		wantBehind(t, w, 5, false)
 		w.onConnection(nats.CONNECTED)
@@ -36,7 +36,7 @@ func TestADeliveryAfterACutIsMarked(t *testing.T) {
 		wantBehind(t, w, 7, false)
 	})
 	t.Run("a slow reader", func(t *testing.T) {
-		w := idleWatch(BucketConfig{}, kv.AllKeys())
+		w := idleWatch(kv.AllKeys())
 		w.onMessage(delivery(5, 1, 1))
 		w.in.paused = true
 		wantBehind(t, w, 5, false) // and all that was asked for has come
@@ -54,7 +54,7 @@ func TestAFrontierAfterACutIsMarked(t *testing.T) {
 		next bool          // what comes then is behind
 	}{"read since": {time.Second, false}, "read before": {-time.Second, true}} {
 		t.Run(name, func(t *testing.T) {
-			w := idleWatch(BucketConfig{}, kv.AllKeys())
+			w := idleWatch(kv.AllKeys())
 			w.onMessage(delivery(5, 1, 0))
 			wantBehind(t, w, 5, false)
 			w.in.cutAt = time.Now()
@@ -68,7 +68,7 @@ func TestAFrontierAfterACutIsMarked(t *testing.T) {
 
 // TestAProbeWaitsForTheDeliveriesThatItCounts: the head that it read becomes a frontier only after they are delivered.
 func TestAProbeWaitsForTheDeliveriesThatItCounts(t *testing.T) {
-	w := idleWatch(BucketConfig{}, kv.AllKeys())
+	w := idleWatch(kv.AllKeys())
 	w.onMessage(delivery(5, 1, 0))
 	w.in.probed = &probeResult{head: 9, Position: jsapi.Position{Scanned: 9, Delivered: 2}, at: time.Now()}
 	wantBehind(t, w, 5, false)

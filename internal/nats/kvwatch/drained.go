@@ -1,12 +1,16 @@
-package natskv
+package kvwatch
 
 import (
+	"context"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/typedfold/fold/internal/nats/jsapi"
+	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/internal/nats/kvstream"
 )
 
@@ -29,6 +33,9 @@ const (
 	drainedReply   = ".drained"
 	drainedExpires = 5 * time.Millisecond
 )
+
+// lookaheadReads limits the concurrent requests of HasAfter.
+const lookaheadReads = 64
 
 // drainState is part of inflow.
 type drainState struct {
@@ -98,7 +105,7 @@ func (w *watch) requestDrainedLocked() {
 		return
 	}
 	body := fmt.Appendf(nil, `{"batch":1,"max_bytes":1,"expires":%d,"idle_heartbeat":1}`, drainedExpires)
-	d.open, d.received = w.b.api.Conn.PublishRequest(w.nextSubject, w.inbox+drainedReply, body) == nil, w.in.last.received
+	d.open, d.received = w.stream.API.Conn.PublishRequest(w.nextSubject, w.inbox+drainedReply, body) == nil, w.in.last.received
 }
 
 // drainedEndedLocked handles the end of a request. After a conflict the next one waits for the message that was ready.
@@ -121,4 +128,37 @@ func (w *watch) drainedLocked(p jsapi.Position) {
 	}
 	*d = drainState{at: p.Scanned, latest: p.Scanned, asked: true}
 	w.signal()
+}
+
+// HasAfter implements kv.Lookahead.
+func (w *watch) HasAfter(ctx context.Context, rev uint64) (found bool, err error) {
+	if found = w.lastDelivery().Scanned > rev; !found {
+		if found, err = w.storedAfter(ctx, rev); err != nil {
+			return false, &lostError{bucket: w.stream.Bucket, why: "the end of a batch can't be checked", err: err}
+		}
+	}
+	if found {
+		w.AskDrained(0)
+	}
+	return found, nil
+}
+
+// storedAfter reports whether a message after rev matches one of the watch's filters. STREAM.MSG.GET takes one filter, and the
+// server does not answer it while it stores a batch.
+func (w *watch) storedAfter(ctx context.Context, rev uint64) (bool, error) {
+	var found atomic.Bool
+	g, ctx := errgroup.WithContext(ctx)
+	g.SetLimit(lookaheadReads)
+	filters, _ := w.req.Scope.Filters()
+	for _, filter := range filters {
+		g.Go(func() error {
+			_, ok, err := w.stream.Read(ctx, jsclient.MsgGetRequest{Seq: rev + 1, NextFor: w.stream.Prefix + filter})
+			if ok {
+				found.Store(true)
+			}
+			return err
+		})
+	}
+	err := g.Wait()
+	return found.Load(), err
 }

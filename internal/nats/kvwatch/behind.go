@@ -1,4 +1,4 @@
-package natskv
+package kvwatch
 
 import (
 	"context"
@@ -74,48 +74,44 @@ func (m *idleMirror) forget(cursor uint64) {
 
 // checkBehind returns a *settle.BehindError if a mirror that ends before the cursor is to be waited for.
 // It returns nil if the log counts as rewound.
-func (b *Bucket) checkBehind(ctx context.Context, req kv.OpenRequest, info *jetstream.StreamInfo) error {
+func (src *Source) checkBehind(ctx context.Context, req kv.OpenRequest, info *jetstream.StreamInfo) error {
 	var seen settle.ShortMirror
 	for _, s := range req.Known.Samples {
-		found, err := b.find(ctx, s, info.State)
+		found, err := src.find(ctx, s, info.State)
 		if err != nil {
-			return jsclient.AsBucketError(b.name, err)
+			return jsclient.AsBucketError(src.stream.Bucket, err)
 		}
 		seen.Differs = seen.Differs || found == protocol.SampleDiffers
 	}
-	log, cursor := b.stream.LogInfo(info), req.After.Revision()
-	idleFor, reply, idle := b.idle.observe(log, cursor)
+	log, cursor := src.stream.LogInfo(info), req.After.Revision()
+	idleFor, reply, idle := src.idle.observe(log, cursor)
 	if idle && !seen.Differs && !time.Now().Before(reply.next) {
-		answer, err := b.askOrigin(ctx, req, info.Config.Mirror)
+		answer, err := src.askOrigin(ctx, req, info.Config.Mirror)
 		if err == nil || reply.answer == settle.OriginUnknown { // a failure does not undo an answer
 			reply.answer, reply.err = answer, err
 		}
 		reply.next = time.Now().Add(backoff.Shorten(backoff.Double(originPauseFirst, reply.asks, originPauseLast)))
 		reply.asks++
-		b.idle.keep(cursor, reply)
+		src.idle.keep(cursor, reply)
 	}
 	seen.Origin, seen.Idle = reply.answer, idleFor
 	if !settle.MirrorIsBehind(seen) {
 		return nil
 	}
 	return &settle.BehindError{
-		Bucket: b.name, Cursor: cursor, Last: log.Last,
+		Bucket: src.stream.Bucket, Cursor: cursor, Last: log.Last,
 		Connected: log.Connected, Origin: reply.answer, Unasked: reply.err,
 	}
 }
 
 // askOrigin checks the cursor and the samples of req against the stream that is mirrored.
-func (b *Bucket) askOrigin(
+func (src *Source) askOrigin(
 	ctx context.Context, req kv.OpenRequest, mirror *jetstream.StreamSource,
 ) (settle.OriginAnswer, error) {
 	ctx, cancel := context.WithTimeout(ctx, originWait)
 	defer cancel()
-	origin, err := b.originOf(mirror)
+	origin, err := src.bucket.OpenOrigin(ctx, mirror)
 	if err != nil {
-		return settle.OriginUnknown, err
-	}
-	origin.MustExist()
-	if err := origin.ready(ctx); err != nil {
 		return settle.OriginUnknown, err
 	}
 	req.Known.CreatedUnixNano = 0 // it is the mirror's

@@ -1,4 +1,4 @@
-package natskv
+package kvwatch
 
 import (
 	"cmp"
@@ -35,44 +35,33 @@ import (
 // now, so Open returns a *kv.LogChangedError. It also refuses a re-created bucket, and a cursor after which messages may have
 // been evicted. It checks for eviction before and after it creates the consumer, since messages can go in between.
 
-// openKind is the purpose of a consumer.
-type openKind uint8
+// Kind is the purpose of a consumer.
+type Kind uint8
 
 const (
-	openWatch openKind = iota
-	openEntries
-	openKeys // without values
+	openWatch Kind = iota
+	Entries
+	Keys // without values
 )
 
-// Open starts a watch with its own consumer. The caller must close it. If the cursor cannot be resumed without a gap,
-// Open returns a *kv.ExpiredError or a *kv.LogChangedError and consumes nothing. A mirror that has yet to reach the
-// cursor gives another error, after which the caller should try again.
-func (b *Bucket) Open(ctx context.Context, req kv.OpenRequest) (kv.Watch, error) {
-	w, err := b.open(ctx, req, openWatch)
-	if err != nil {
-		return nil, fmt.Errorf("open watch: %w", err)
-	}
-	return w, nil
-}
-
-func (b *Bucket) open(ctx context.Context, req kv.OpenRequest, kind openKind) (_ *watch, err error) {
+func (src *Source) open(ctx context.Context, req kv.OpenRequest, kind Kind) (_ *watch, err error) {
 	caller := ctx
-	ctx, cancel := b.stream.Deadline(caller)
+	ctx, cancel := src.stream.Deadline(caller)
 	defer cancel()
 	if !req.After.IsNone() {
-		b.MustExist()
+		src.bucket.MustExist()
 	}
-	before, asked, err := b.readyWithInfo(ctx)
+	before, asked, err := src.bucket.ReadyWithInfo(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if err := b.stream.Connected(ctx); err != nil {
+	if err := src.stream.Connected(ctx); err != nil {
 		return nil, err
 	}
 	// Only the first watch overlaps its requests. A whole fleet opens the later ones at once, as after an outage.
-	first := kind == openWatch && !b.watched.Swap(true)
-	b.api.RemoveLeftovers(ctx, b.stream.Name)
-	awaitRemoval := b.api.RemoveAbandoned(ctx, b.stream.Name, req.Abandoned)
+	first := kind == openWatch && !src.watched.Swap(true)
+	src.stream.API.RemoveLeftovers(ctx, src.stream.Name)
+	awaitRemoval := src.stream.API.RemoveAbandoned(ctx, src.stream.Name, req.Abandoned)
 	defer awaitRemoval()
 	if !first {
 		awaitRemoval()
@@ -80,29 +69,29 @@ func (b *Bucket) open(ctx context.Context, req kv.OpenRequest, kind openKind) (_
 	if before == nil {
 		asked = time.Now()
 	}
-	before, identity, err := b.checkLog(ctx, req, before, first)
+	before, identity, err := src.checkLog(ctx, req, before, first)
 	if err != nil {
 		return nil, err
 	}
-	if err := b.checkExport(ctx, before); err != nil {
+	if err := src.checkExport(ctx, before); err != nil {
 		return nil, err
 	}
-	ctx, cancel = context.WithTimeout(caller, b.cfg.Timeout-time.Since(asked)+jsclient.KeyWalk(before.State.NumSubjects))
+	ctx, cancel = context.WithTimeout(caller, src.stream.Timeout-time.Since(asked)+jsclient.KeyWalk(before.State.NumSubjects))
 	defer cancel()
-	w := b.newWatch(req, before)
+	w := src.newWatch(req, before)
 	w.info.Identity, w.gaps.clock = identity, serverClock{kvstream.Nanos(before.TimeStamp), asked}
 	w.listing = kind != openWatch
 	if !w.listing { // for the reads of a mirror's origin, and of package fleet
-		natsperm.Local(b.api.Conn).Store(kvstream.WatchedKeys(b.stream.Prefix), bucket.LargeKeysOf(b))
+		natsperm.Local(src.stream.API.Conn).Store(kvstream.WatchedKeys(src.stream.Prefix), src.stream.LargeKeys)
 	}
-	config := w.consumerConfig(&before.Config, kind == openKeys)
-	state, err := b.api.CreateConsumer(ctx, before, config)
+	config := w.consumerConfig(&before.Config, kind == Keys)
+	state, err := src.stream.API.CreateConsumer(ctx, before, config)
 	if jsclient.Code(err) == jsclient.CodeConsumerLimit && first && req.Abandoned != "" { // that one may have held the last place
 		awaitRemoval()
-		state, err = b.api.CreateConsumer(ctx, before, config)
+		state, err = src.stream.API.CreateConsumer(ctx, before, config)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("create consumer: %w", jsclient.AsBucketError(b.name, err))
+		return nil, fmt.Errorf("create consumer: %w", jsclient.AsBucketError(src.stream.Bucket, err))
 	}
 	defer func() {
 		if err != nil {
@@ -110,7 +99,7 @@ func (b *Bucket) open(ctx context.Context, req kv.OpenRequest, kind openKind) (_
 		}
 	}()
 	if err := w.attach(state.Name); err != nil {
-		return nil, fmt.Errorf("bucket %q: subscribe: %w", b.name, err)
+		return nil, fmt.Errorf("bucket %q: subscribe: %w", src.stream.Bucket, err)
 	}
 	w.mu.Lock()
 	w.in.last.pending = state.NumPending
@@ -133,16 +122,16 @@ func (b *Bucket) open(ctx context.Context, req kv.OpenRequest, kind openKind) (_
 	w.noteReachedLocked()
 	if w.relist && (before.Config.MaxMsgsPerSubject != 1 || after.Config.MaxMsgsPerSubject != 1) {
 		if early {
-			return nil, &lostError{bucket: b.name, why: "its history was changed while the watch opened"}
+			return nil, &lostError{bucket: src.stream.Bucket, why: "its history was changed while the watch opened"}
 		}
 		w.in.snapshot = snapshot{
 			left: state.NumPending, end: after.State.LastSeq, window: 1,
 			size:     messageOverhead + int(after.State.Bytes/max(after.State.Msgs, 1)),
-			maxBatch: min(b.cfg.Watch.Batch, cmp.Or(state.Config.MaxBatch, math.MaxInt)),
+			maxBatch: min(src.cfg.Batch, cmp.Or(state.Config.MaxBatch, math.MaxInt)),
 		}
 	}
 	if !w.listing {
-		b.watches.Store(w, nil)
+		src.watches.Store(w, nil)
 	}
 	w.pullLocked()
 	return w, nil
@@ -165,26 +154,26 @@ func (w *watch) mayPullEarly(before *jetstream.StreamInfo, backlog uint64) bool 
 
 // checkConsumer reads the log again, and checks that the new consumer has skipped nothing that was evicted.
 func (w *watch) checkConsumer(ctx context.Context, state jsclient.ConsumerState) (*jetstream.StreamInfo, error) {
-	b, req := w.b, w.req
+	src, req := w.src, w.req
 	after, err := w.bounds(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("check consumer: %w", jsclient.AsBucketError(b.name, err))
+		return nil, fmt.Errorf("check consumer: %w", jsclient.AsBucketError(src.stream.Bucket, err))
 	}
-	if w.relist || b.ignoresGaps(req, after) {
+	if w.relist || src.ignoresGaps(req, after) {
 		return after, nil
 	}
 	first := bucket.FirstForConsumer(req.After.Revision(), after.State.FirstSeq, state.Delivered.Stream)
-	if !b.resumeIsWhole(req, first, after) && !b.gapIsYoung(after, writtenNano(&req), req.Known.AgeLimit) {
-		return nil, &kv.ExpiredError{Bucket: b.name, Cursor: req.After, First: first}
+	if !src.resumeIsWhole(req, first, after) && !src.gapIsYoung(after, writtenNano(&req), req.Known.AgeLimit) {
+		return nil, &kv.ExpiredError{Bucket: src.stream.Bucket, Cursor: req.After, First: first}
 	}
-	return after, b.checkPinned(ctx, after, req.After, w.out.returned.nano)
+	return after, src.checkPinned(ctx, after, req.After, w.out.returned.nano)
 }
 
 // attach subscribes to the deliveries of the watch's new consumer.
 func (w *watch) attach(consumer string) (err error) {
-	nc, heartbeat := w.b.api.Conn, w.b.cfg.Watch.Heartbeat
+	nc, heartbeat := w.stream.API.Conn, w.src.cfg.Heartbeat
 	w.consumer, w.info.Consumer = consumer, consumer
-	w.nextSubject = w.b.api.Prefix + "CONSUMER.MSG.NEXT." + w.b.stream.Name + "." + consumer
+	w.nextSubject = w.stream.API.Prefix + "CONSUMER.MSG.NEXT." + w.stream.Name + "." + consumer
 	w.puller = pullbudget.New(nc, pullbudget.Config{Subject: w.nextSubject, Inbox: w.inbox, Expires: max(jsclient.PullExpires, 3*heartbeat), Heartbeat: heartbeat})
 	w.background, w.stopBackground = natsperm.Watch(context.Background(), nc, w.inbox+".*", w.nextSubject)
 	context.AfterFunc(w.background, func() { w.lose("pull", context.Cause(w.background)) })
@@ -197,43 +186,43 @@ func (w *watch) attach(consumer string) (err error) {
 
 // checkLog checks that req can resume on the log, which it reads unless info has it. It reports a changed log only
 // after a second check.
-func (b *Bucket) checkLog(ctx context.Context, req kv.OpenRequest, info *jetstream.StreamInfo, overlap bool) (
+func (src *Source) checkLog(ctx context.Context, req kv.OpenRequest, info *jetstream.StreamInfo, overlap bool) (
 	_ *jetstream.StreamInfo, _ protocol.LogAnswer, err error,
 ) {
 	var c protocol.Confirmation
 	for ; ; info = nil {
 		if info == nil {
-			if info, err = b.stream.InfoWithReserved(ctx); err != nil {
-				return nil, 0, jsclient.AsBucketError(b.name, err)
+			if info, err = src.stream.InfoWithReserved(ctx); err != nil {
+				return nil, 0, jsclient.AsBucketError(src.stream.Bucket, err)
 			}
 		}
-		if c.Again, err = b.checkResume(ctx, req, info, overlap); !c.Again.Changed() || protocol.ChangeConfirmed(c) {
+		if c.Again, err = src.checkResume(ctx, req, info, overlap); !c.Again.Changed() || protocol.ChangeConfirmed(c) {
 			return info, c.Again, err
 		}
-		if c.Quorum, err = b.quorumAgrees(ctx, info, req); err != nil {
-			return nil, 0, fmt.Errorf("confirm that the bucket was re-created or restored: %w", jsclient.AsBucketError(b.name, err))
+		if c.Quorum, err = src.quorumAgrees(ctx, info, req); err != nil {
+			return nil, 0, fmt.Errorf("confirm that the bucket was re-created or restored: %w", jsclient.AsBucketError(src.stream.Bucket, err))
 		}
 	}
 }
 
 // quorumAgrees creates a consumer at the log's end, which needs a quorum and no right to write. It returns false if the
 // consumer's replica has the cursor's revision although info lacks it. It then gives a new leader time to apply its log.
-func (b *Bucket) quorumAgrees(ctx context.Context, info *jetstream.StreamInfo, req kv.OpenRequest) (bool, error) {
+func (src *Source) quorumAgrees(ctx context.Context, info *jetstream.StreamInfo, req kv.OpenRequest) (bool, error) {
 	if info.Config.Replicas <= 1 {
 		return true, nil
 	}
-	state, err := b.api.CreateConsumer(ctx, info, b.stream.NewConsumerConfig(&info.Config, req.Scope, "new"))
+	state, err := src.stream.API.CreateConsumer(ctx, info, src.stream.NewConsumerConfig(&info.Config, req.Scope, "new"))
 	if err != nil {
 		return false, err
 	}
-	b.api.DiscardConsumer(b.stream.Name, state.Name)
+	src.stream.API.DiscardConsumer(src.stream.Name, state.Name)
 	cursor := req.After.Revision()
 	outdated := info.State.LastSeq < cursor && state.Delivered.Stream >= cursor
-	return !outdated, backoff.Sleep(ctx, min(time.Second, b.cfg.Timeout/4))
+	return !outdated, backoff.Sleep(ctx, min(time.Second, src.stream.Timeout/4))
 }
 
 // checkResume checks the log's identity and retention window before the watch's consumer is created.
-func (b *Bucket) checkResume(ctx context.Context, req kv.OpenRequest, info *jetstream.StreamInfo, overlap bool) (
+func (src *Source) checkResume(ctx context.Context, req kv.OpenRequest, info *jetstream.StreamInfo, overlap bool) (
 	protocol.LogAnswer, error,
 ) {
 	cursor := req.After.Revision()
@@ -247,23 +236,23 @@ func (b *Bucket) checkResume(ctx context.Context, req kv.OpenRequest, info *jets
 		Last:         info.State.LastSeq,
 	}
 	if protocol.LogIsSame(seen) == protocol.LogUnknown { // samples matter only if the result is still open
-		atOnce := overlap && b.mayReadAtOnce(info, len(req.Known.Samples))
-		if err := b.lookUp(ctx, &seen, req.Known.Samples, info.State, atOnce); err != nil {
-			return 0, fmt.Errorf("look up samples: %w", jsclient.AsBucketError(b.name, err))
+		atOnce := overlap && src.mayReadAtOnce(info, len(req.Known.Samples))
+		if err := src.lookUp(ctx, &seen, req.Known.Samples, info.State, atOnce); err != nil {
+			return 0, fmt.Errorf("look up samples: %w", jsclient.AsBucketError(src.stream.Bucket, err))
 		}
 	}
 	answer := protocol.LogIsSame(seen)
 	if info.Config.Mirror != nil {
 		if answer != protocol.LogRewound || cursor <= seen.Last {
-			b.idle.forget(cursor)
-		} else if err := b.checkBehind(ctx, req, info); err != nil {
+			src.idle.forget(cursor)
+		} else if err := src.checkBehind(ctx, req, info); err != nil {
 			return protocol.LogUnknown, err
 		}
 	}
 	switch answer {
 	case protocol.LogReplaced, protocol.LogRewound:
 		changed := &kv.LogChangedError{
-			Bucket: b.name, Replaced: answer == protocol.LogReplaced, Cursor: req.After, Last: info.State.LastSeq, Created: info.Created,
+			Bucket: src.stream.Bucket, Replaced: answer == protocol.LogReplaced, Cursor: req.After, Last: info.State.LastSeq, Created: info.Created,
 		}
 		if req.Known.CreatedUnixNano != 0 {
 			changed.NotedCreated = time.Unix(0, req.Known.CreatedUnixNano)
@@ -273,20 +262,20 @@ func (b *Bucket) checkResume(ctx context.Context, req kv.OpenRequest, info *jets
 	if req.After.IsNone() {
 		return answer, nil
 	}
-	whole := b.ignoresGaps(req, info) || b.resumeIsWhole(req, info.State.FirstSeq, info) || b.gapIsYoung(info, writtenNano(&req), req.Known.AgeLimit)
+	whole := src.ignoresGaps(req, info) || src.resumeIsWhole(req, info.State.FirstSeq, info) || src.gapIsYoung(info, writtenNano(&req), req.Known.AgeLimit)
 	if _, ok := protocol.ResumeStart(cursor); !ok || !whole {
-		return 0, &kv.ExpiredError{Bucket: b.name, Cursor: req.After, First: info.State.FirstSeq}
+		return 0, &kv.ExpiredError{Bucket: src.stream.Bucket, Cursor: req.After, First: info.State.FirstSeq}
 	}
 	return answer, nil
 }
 
-func (b *Bucket) ignoresGaps(req kv.OpenRequest, info *jetstream.StreamInfo) bool {
-	return req.OnGap == kv.GapIgnored && b.stream.Retention(info).EvictsCurrentValues
+func (src *Source) ignoresGaps(req kv.OpenRequest, info *jetstream.StreamInfo) bool {
+	return req.OnGap == kv.GapIgnored && src.stream.Retention(info).EvictsCurrentValues
 }
 
-func (b *Bucket) resumeIsWhole(req kv.OpenRequest, first uint64, info *jetstream.StreamInfo) bool {
+func (src *Source) resumeIsWhole(req kv.OpenRequest, first uint64, info *jetstream.StreamInfo) bool {
 	return protocol.ReopenIsWhole(protocol.Reopen{
-		Cursor: req.After.Revision(), First: first, Evicts: b.stream.Retention(info).EvictsCurrentValues, Lost: req.Lost.Nanoseconds(),
+		Cursor: req.After.Revision(), First: first, Evicts: src.stream.Retention(info).EvictsCurrentValues, Lost: req.Lost.Nanoseconds(),
 	})
 }
 
@@ -310,13 +299,13 @@ func writtenNano(req *kv.OpenRequest) int64 {
 }
 
 // mayReadAtOnce reports whether a number of reads by revision take one request each, and likely have small replies.
-func (b *Bucket) mayReadAtOnce(info *jetstream.StreamInfo, reads int) bool {
-	direct := jsapi.Local(b.api.Conn, info) || !bucket.LargeKeysOf(b).MayHave("")
+func (src *Source) mayReadAtOnce(info *jetstream.StreamInfo, reads int) bool {
+	direct := jsapi.Local(src.stream.API.Conn, info) || !src.stream.LargeKeys.MayHave("")
 	return direct && fitOverlap(uint64(reads), &info.State)
 }
 
 // lookUp reads the sampled messages from the leader. Stream info has the last message's time even if it was removed.
-func (b *Bucket) lookUp(
+func (src *Source) lookUp(
 	ctx context.Context, seen *protocol.LogSeen, samples []kv.Sample, log jetstream.StreamState, atOnce bool,
 ) error {
 	reads, ctx := errgroup.WithContext(ctx)
@@ -327,7 +316,7 @@ func (b *Bucket) lookUp(
 	for i, s := range samples {
 		reads.Go(func() (err error) {
 			if err = ctx.Err(); err == nil {
-				found[i], err = b.find(ctx, s, log)
+				found[i], err = src.find(ctx, s, log)
 			}
 			return err
 		})
@@ -345,14 +334,14 @@ func (b *Bucket) lookUp(
 	return nil
 }
 
-func (b *Bucket) find(ctx context.Context, s kv.Sample, log jetstream.StreamState) (protocol.SampleFound, error) {
+func (src *Source) find(ctx context.Context, s kv.Sample, log jetstream.StreamState) (protocol.SampleFound, error) {
 	switch {
 	case s.Revision == 0 || s.Revision > log.LastSeq:
 		return protocol.SampleAbsent, nil
 	case s.Revision == log.LastSeq && log.LastTime.UnixNano() == s.UnixNano:
 		return protocol.SampleMatches, nil
 	}
-	msg, ok, err := b.stream.Read(ctx, jsclient.MsgGetRequest{Seq: s.Revision})
+	msg, ok, err := src.stream.Read(ctx, jsclient.MsgGetRequest{Seq: s.Revision})
 	switch {
 	case err != nil || !ok:
 		return protocol.SampleAbsent, err
@@ -362,16 +351,17 @@ func (b *Bucket) find(ctx context.Context, s kv.Sample, log jetstream.StreamStat
 	return protocol.SampleDiffers, nil
 }
 
-func (b *Bucket) newWatch(req kv.OpenRequest, info *jetstream.StreamInfo) *watch {
+func (src *Source) newWatch(req kv.OpenRequest, info *jetstream.StreamInfo) *watch {
 	now := time.Now()
 	w := &watch{
-		b:             b,
+		stream:        src.stream,
+		src:           src,
 		req:           req,
-		largestGet:    int(jsapi.LargestGet(b.api.Conn.MaxPayload())),
-		info:          b.stream.LogInfo(info),
+		largestGet:    int(jsapi.LargestGet(src.stream.API.Conn.MaxPayload())),
+		info:          src.stream.LogInfo(info),
 		createdNano:   info.Created.UnixNano(),
 		relist:        req.After.IsNone(),
-		inbox:         b.api.Conn.NewInbox(),
+		inbox:         src.stream.API.Conn.NewInbox(),
 		positionMoved: make(chan struct{}, 1),
 		wake:          make(chan struct{}, 1),
 	}
@@ -390,7 +380,7 @@ func (b *Bucket) newWatch(req kv.OpenRequest, info *jetstream.StreamInfo) *watch
 }
 
 func (w *watch) consumerConfig(stream *jetstream.StreamConfig, headersOnly bool) jsclient.ConsumerConfig {
-	c := w.b.stream.NewConsumerConfig(stream, w.req.Scope, jsclient.DeliverLastPerSubject)
+	c := w.stream.NewConsumerConfig(stream, w.req.Scope, jsclient.DeliverLastPerSubject)
 	c.HeadersOnly = headersOnly
 	if !w.relist {
 		c.DeliverPolicy = "by_start_sequence"
@@ -408,32 +398,32 @@ func (w *watch) abandon(ctx context.Context) {
 
 // checkExport returns a jsclient.SingletonError if it can prove one, and otherwise nil. A prefix that looks like a domain's
 // usually is one, so it is checked only after a watch has failed.
-func (b *Bucket) checkExport(ctx context.Context, info *jetstream.StreamInfo) error {
-	a, known := b.api, &b.api.Reach.Imports
+func (src *Source) checkExport(ctx context.Context, info *jetstream.StreamInfo) error {
+	a, known := src.stream.API, &src.stream.API.Reach.Imports
 	mayBeDomain := jsapi.Domain(a.Prefix) != ""
 	if a.IsDefault() || known.Streams.Load() || (mayBeDomain && !known.WatchLost.Load()) {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, b.cfg.Timeout/4) // the rest is for the watch
+	ctx, cancel := context.WithTimeout(ctx, src.stream.Timeout/4) // the rest is for the watch
 	defer cancel()
 	ctx, stop := a.WhileConnected(ctx)
 	defer stop()
 	if mayBeDomain {
-		if domain, err := a.IsDomain(ctx, b.stream.Name); domain || err != nil {
+		if domain, err := a.IsDomain(ctx, src.stream.Name); domain || err != nil {
 			known.Streams.Store(domain)
 			return nil
 		}
 	}
-	idle := b.stream.NewConsumerConfig(&info.Config, kv.Scope{}, "new")
-	idle.FilterSubject, idle.FilterSubjects = b.stream.Prefix+"_fold.none", nil
+	idle := src.stream.NewConsumerConfig(&info.Config, kv.Scope{}, "new")
+	idle.FilterSubject, idle.FilterSubjects = src.stream.Prefix+"_fold.none", nil
 	state, err := a.CreateConsumer(ctx, info, idle)
 	if err != nil {
 		return nil // the watch's own consumer gets the same error
 	}
-	defer a.DiscardConsumer(b.stream.Name, state.Name)
-	streams, err := a.StreamsResponses(ctx, a.Prefix+"CONSUMER.MSG.NEXT."+b.stream.Name+"."+state.Name)
+	defer a.DiscardConsumer(src.stream.Name, state.Name)
+	streams, err := a.StreamsResponses(ctx, a.Prefix+"CONSUMER.MSG.NEXT."+src.stream.Name+"."+state.Name)
 	if err == nil && !streams {
-		return fmt.Errorf("bucket %q: %w", b.name, jsclient.SingletonError(b.stream.Name))
+		return fmt.Errorf("bucket %q: %w", src.stream.Bucket, jsclient.SingletonError(src.stream.Name))
 	}
 	known.Streams.Store(streams)
 	return nil

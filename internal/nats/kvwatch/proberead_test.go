@@ -1,4 +1,4 @@
-package natskv
+package kvwatch
 
 import (
 	"testing"
@@ -6,6 +6,8 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/nats/jsclient"
+	"github.com/typedfold/fold/internal/nats/kvstream"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/kv"
@@ -24,10 +26,10 @@ func TestWhatALogOnceAllowedStaysKnown(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b, err := Open(ctx, js, "b", BucketConfig{})
-	if err != nil {
+	if _, err := js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "b"}); err != nil {
 		t.Fatal(err)
 	}
+	stream := kvstream.New(kvstream.Config{API: jsclient.New(js, time.Minute), Name: "KV_b", Bucket: "b"})
 	edit := func(change func(*jetstream.StreamConfig)) {
 		t.Helper()
 		s, err := js.Stream(ctx, "KV_b")
@@ -42,11 +44,11 @@ func TestWhatALogOnceAllowedStaysKnown(t *testing.T) {
 	}
 	begin := func() *watch {
 		t.Helper()
-		info, err := b.api.StreamInfo(ctx, b.stream.Name)
+		info, err := stream.API.StreamInfo(ctx, stream.Name)
 		if err != nil {
 			t.Fatal(err)
 		}
-		return b.newWatch(kv.OpenRequest{}, info)
+		return New(nil, stream, Config{}).newWatch(kv.OpenRequest{}, info)
 	}
 	read := func(w *watch) (evicts bool, limit time.Duration) {
 		t.Helper()

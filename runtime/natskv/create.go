@@ -19,65 +19,71 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
+// creator creates a bucket's stream, or edits it, as a BucketConfig asks.
+type creator struct {
+	stream *kvstream.Stream
+	cfg    *BucketConfig
+}
+
 // create creates the bucket, or finds one that was created concurrently. It relies on a lookup afterwards rather than
 // on the create response.
-func (b *Bucket) create(ctx context.Context) (*jetstream.StreamInfo, error) {
-	cfg := b.cfg.streamConfig(b.name)
-	if err := b.applySwitches(ctx, &cfg); err != nil {
+func (c creator) create(ctx context.Context) (*jetstream.StreamInfo, error) {
+	cfg := c.cfg.streamConfig(c.stream.Bucket)
+	if err := c.applySwitches(ctx, &cfg); err != nil {
 		return nil, err
 	}
 	// Some providers reply late or in another format. Send the request once more, and let the lookup decide.
-	err := b.api.Request(ctx, "STREAM.CREATE."+b.stream.Name, cfg, new(jetstream.StreamInfo))
+	err := c.stream.API.Request(ctx, "STREAM.CREATE."+c.stream.Name, cfg, new(jetstream.StreamInfo))
 	if jsclient.Code(err) == jsclient.CodeConsumerLimit { // the account has a lower limit, which replaces the server's default too
 		cfg.MaxConsumers = -1
-		err = b.api.Request(ctx, "STREAM.CREATE."+b.stream.Name, cfg, new(jetstream.StreamInfo))
+		err = c.stream.API.Request(ctx, "STREAM.CREATE."+c.stream.Name, cfg, new(jetstream.StreamInfo))
 	}
 	if ctx.Err() == nil && (errors.Is(err, jsclient.ErrUnparsable) || jsclient.IsNoAnswer(err)) {
-		err = b.api.Request(ctx, "STREAM.CREATE."+b.stream.Name, cfg, nil)
+		err = c.stream.API.Request(ctx, "STREAM.CREATE."+c.stream.Name, cfg, nil)
 	}
 	created := err == nil
 	if errors.Is(err, jsclient.ErrUnparsable) {
 		err = nil
 	}
 	if err != nil && !isAlreadyThere(err) {
-		return nil, b.createRefused(err)
+		return nil, c.createRefused(err)
 	}
-	info, lookup := b.api.StreamInfo(ctx, b.stream.Name)
+	info, lookup := c.stream.API.StreamInfo(ctx, c.stream.Name)
 	// In a cluster, a server that has not applied the creation yet can answer the lookup.
 	for until := time.Now().Add(jsclient.LeaderWait); created && jsclient.Code(lookup) == jsclient.CodeStreamNotFound && time.Now().Before(until) && backoff.Sleep(ctx, jsclient.NoLeaderPause) == nil; {
-		info, lookup = b.api.StreamInfo(ctx, b.stream.Name)
+		info, lookup = c.stream.API.StreamInfo(ctx, c.stream.Name)
 	}
 	if lookup != nil && err != nil {
-		return nil, errors.Join(b.createRefused(err), lookup)
+		return nil, errors.Join(c.createRefused(err), lookup)
 	}
 	if lookup == nil {
-		b.awaitReplicas(ctx, info)
+		c.awaitReplicas(ctx, info)
 	}
 	return info, lookup
 }
 
 // awaitReplicas gives the replicas of a new bucket up to jsclient.LeaderWait to join it. A majority is enough to create a bucket,
 // but the clients of a server that is still rejoining its cluster would not find it.
-func (b *Bucket) awaitReplicas(ctx context.Context, info *jetstream.StreamInfo) {
+func (c creator) awaitReplicas(ctx context.Context, info *jetstream.StreamInfo) {
 	ctx, cancel := context.WithTimeout(ctx, jsclient.LeaderWait)
 	defer cancel()
 	missing := func(r *jetstream.PeerInfo) bool { return r.Offline || !r.Current }
 	for info != nil && info.Cluster != nil && slices.ContainsFunc(info.Cluster.Replicas, missing) && backoff.Sleep(ctx, 50*time.Millisecond) == nil {
-		info, _ = b.api.StreamInfo(ctx, b.stream.Name) // the bucket exists either way
+		info, _ = c.stream.API.StreamInfo(ctx, c.stream.Name) // the bucket exists either way
 	}
 }
 
 // applySwitches enables the features that the server supports, and fails if a required one is missing.
-func (b *Bucket) applySwitches(ctx context.Context, cfg *jetstream.StreamConfig) error {
-	level := b.api.ServerLevel(ctx)
-	if (b.cfg.MessageTTL == Required || b.cfg.MarkerTTL != 0) && level < jsclient.LevelMessageTTL {
+func (c creator) applySwitches(ctx context.Context, cfg *jetstream.StreamConfig) error {
+	level := c.stream.API.ServerLevel(ctx)
+	if (c.cfg.MessageTTL == Required || c.cfg.MarkerTTL != 0) && level < jsclient.LevelMessageTTL {
 		return &kv.UnsupportedError{Op: "create bucket", Setting: "MessageTTL", Detail: "the server has no per-message TTL; it needs nats-server 2.11"}
 	}
-	if (b.cfg.AtomicPublish == Required || b.cfg.TurnOnAtomicPublish) && level < jsclient.LevelAtomicPublish {
+	if (c.cfg.AtomicPublish == Required || c.cfg.TurnOnAtomicPublish) && level < jsclient.LevelAtomicPublish {
 		return &kv.UnsupportedError{Op: "create bucket", Setting: "AtomicPublish", Detail: "the server has no atomic publish; it needs nats-server 2.12"}
 	}
-	cfg.AllowMsgTTL = b.cfg.MessageTTL != Off && level >= jsclient.LevelMessageTTL
-	cfg.AllowAtomicPublish = b.cfg.AtomicPublish != Off && level >= jsclient.LevelAtomicPublish
+	cfg.AllowMsgTTL = c.cfg.MessageTTL != Off && level >= jsclient.LevelMessageTTL
+	cfg.AllowAtomicPublish = c.cfg.AtomicPublish != Off && level >= jsclient.LevelAtomicPublish
 	if level >= jsclient.LevelConsumerLimit {
 		cfg.MaxConsumers = jsclient.MaxConsumers
 	}
@@ -86,17 +92,17 @@ func (b *Bucket) applySwitches(ctx context.Context, cfg *jetstream.StreamConfig)
 
 // enableAtomicPublish implements TurnOnAtomicPublish. It sends the other settings back as raw JSON, to preserve those
 // unknown to this client.
-func (b *Bucket) enableAtomicPublish(ctx context.Context, info *jetstream.StreamInfo) (*jetstream.StreamInfo, error) {
-	if !b.cfg.TurnOnAtomicPublish || info.Config.AllowAtomicPublish {
+func (c creator) enableAtomicPublish(ctx context.Context, info *jetstream.StreamInfo) (*jetstream.StreamInfo, error) {
+	if !c.cfg.TurnOnAtomicPublish || info.Config.AllowAtomicPublish {
 		return info, nil
 	}
 	// During an upgrade the meta leader may be newer than the bucket's leader, which would take the bucket offline.
-	level := min(b.api.ServerLevel(ctx), jsclient.LevelOfVersion(jsapi.LeaderVersion(info)))
+	level := min(c.stream.API.ServerLevel(ctx), jsclient.LevelOfVersion(jsapi.LeaderVersion(info)))
 	if level < jsclient.LevelAtomicPublish {
 		return nil, &kv.UnsupportedError{Op: "turn on atomic publish", Setting: "AtomicPublish", Detail: "the server has no atomic publish; it needs nats-server 2.12"}
 	}
 	if jsapi.EditChangesCreated(info) {
-		command := b.api.CheckCommand(b.stream.Name, "--fix", "--yes", "--batches")
+		command := c.stream.API.CheckCommand(c.stream.Name, "--fix", "--yes", "--batches")
 		return nil, &kv.UnsupportedError{
 			Op: "turn on atomic publish", Setting: "ServerVersion", Detail: jsapi.EditRisk,
 			Advice: "upgrade the server; or run " + command + ", and adopt-log --fleet after that restart",
@@ -105,18 +111,18 @@ func (b *Bucket) enableAtomicPublish(ctx context.Context, info *jetstream.Stream
 	var reply struct {
 		Config map[string]json.RawMessage `json:"config"`
 	}
-	err := b.api.Request(ctx, "STREAM.INFO."+b.stream.Name, nil, &reply)
+	err := c.stream.API.Request(ctx, "STREAM.INFO."+c.stream.Name, nil, &reply)
 	if err == nil && reply.Config == nil {
 		err = fmt.Errorf("%w: the stream's information has no configuration", jsclient.ErrUnparsable)
 	}
 	if err == nil {
 		reply.Config["allow_atomic"] = json.RawMessage("true")
-		err = b.api.Request(ctx, "STREAM.UPDATE."+b.stream.Name, reply.Config, nil)
+		err = c.stream.API.Request(ctx, "STREAM.UPDATE."+c.stream.Name, reply.Config, nil)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("turn on atomic publish: %w", err)
 	}
-	return b.api.StreamInfo(ctx, b.stream.Name)
+	return c.stream.API.StreamInfo(ctx, c.stream.Name)
 }
 
 // isAlreadyThere reports whether the bucket may exist despite a create error: the name is in use with other settings,
@@ -126,9 +132,9 @@ func isAlreadyThere(err error) bool {
 	return ok && (e.Code == jsclient.CodeStreamExists || e.ErrCode == jsclient.CodeStreamExists || strings.Contains(e.Description, "maximum number of streams"))
 }
 
-func (b *Bucket) createRefused(err error) error {
+func (c creator) createRefused(err error) error {
 	if jsclient.Code(err) == jsclient.CodeMaxBytesRequired {
-		return b.stream.Unsupported("create bucket", "MaxBytes", "needs a size limit in this account: "+err.Error(), "set fold.BucketConfig.MaxBytes")
+		return c.stream.Unsupported("create bucket", "MaxBytes", "needs a size limit in this account: "+err.Error(), "set fold.BucketConfig.MaxBytes")
 	}
 	return fmt.Errorf("create: %w", err)
 }
@@ -183,18 +189,18 @@ func (b *Bucket) Creator() func(context.Context) error {
 	if !b.creates.Load() {
 		return nil
 	}
-	return b.createIfAbsent
+	return b.creator.createIfAbsent
 }
 
-func (b *Bucket) createIfAbsent(ctx context.Context) error {
-	if s := b.stream.Settings.Load(); s != nil && (s.Config.Mirror != nil || len(s.Config.Sources) > 0) {
+func (c creator) createIfAbsent(ctx context.Context) error {
+	if s := c.stream.Settings.Load(); s != nil && (s.Config.Mirror != nil || len(s.Config.Sources) > 0) {
 		return errors.New("it copied other streams, which a new bucket would not")
 	}
-	ctx, cancel := b.stream.Deadline(ctx)
+	ctx, cancel := c.stream.Deadline(ctx)
 	defer cancel()
-	_, err := b.api.StreamInfo(ctx, b.stream.Name)
+	_, err := c.stream.API.StreamInfo(ctx, c.stream.Name)
 	if jsclient.Code(err) == jsclient.CodeStreamNotFound {
-		_, err = b.create(ctx)
+		_, err = c.create(ctx)
 	}
 	return err
 }

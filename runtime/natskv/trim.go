@@ -69,13 +69,14 @@ func (t trimmer) LocalState(ctx context.Context) (trim.Bucket, error) {
 	if len(s.Subjects) == 0 {
 		return state, nil
 	}
-	record, msg, err := b.trimRecord(ctx)
+	record, msg, err := t.storedRecord(ctx)
 	state.Early, state.EarlyAge = record, info.TimeStamp.Sub(msg.Time)
 	return state, err
 }
 
-// trimRecord returns the bucket's record and its message. Both are zero if there is none.
-func (b *Bucket) trimRecord(ctx context.Context) (trim.Record, jsclient.StoredMsg, error) {
+// storedRecord returns the bucket's record and its message. Both are zero if there is none.
+func (t trimmer) storedRecord(ctx context.Context) (trim.Record, jsclient.StoredMsg, error) {
+	b := t.b
 	msg, _, err := b.stream.Read(ctx, jsclient.MsgGetRequest{LastFor: b.stream.Prefix + trim.RecordKey})
 	if err != nil {
 		return trim.Record{}, jsclient.StoredMsg{}, jsclient.AsBucketError(b.name, err)
@@ -90,11 +91,11 @@ func (t trimmer) Record(ctx context.Context, r trim.Record) error {
 	if err != nil {
 		return err
 	}
-	if err := origin.raiseTrimRecord(ctx, r); err != nil || origin == t.b {
+	if err := (trimmer{origin}).raiseRecord(ctx, r); err != nil || origin == t.b {
 		return err
 	}
 	for tries := 0; ; tries++ {
-		if copied, _, err := t.b.trimRecord(ctx); err != nil || copied.UpTo >= r.UpTo {
+		if copied, _, err := t.storedRecord(ctx); err != nil || copied.UpTo >= r.UpTo {
 			return err
 		}
 		if err := backoff.Sleep(ctx, backoff.Double(kvstream.WriteWaitFirst, tries, writeWaitMost)); err != nil {
@@ -103,10 +104,11 @@ func (t trimmer) Record(ctx context.Context, r trim.Record) error {
 	}
 }
 
-// raiseTrimRecord stores r unless the stored record reaches as far. The message is a delete marker, so other clients list no new key.
-func (b *Bucket) raiseTrimRecord(ctx context.Context, r trim.Record) error {
+// raiseRecord stores r unless the stored record reaches as far. The message is a delete marker, so other clients list no new key.
+func (t trimmer) raiseRecord(ctx context.Context, r trim.Record) error {
+	b := t.b
 	for {
-		stored, msg, err := b.trimRecord(ctx)
+		stored, msg, err := t.storedRecord(ctx)
 		if err != nil || stored.UpTo >= r.UpTo {
 			return err
 		}

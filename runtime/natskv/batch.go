@@ -136,7 +136,8 @@ func (s *batchWrite) isConditional() bool {
 }
 
 func (b *Bucket) refusedBy2120(op string) error {
-	return b.stream.Unsupported(op, "ServerVersion", "is served by nats-server 2.12.0, which checks the messages of a batch against the wrong key",
+	return b.stream.Unsupported(op, "ServerVersion",
+		"is served by nats-server 2.12.0, which checks the messages of a batch against the wrong key",
 		"upgrade every nats-server that holds the bucket to 2.12.1 or later")
 }
 
@@ -215,23 +216,12 @@ func isConditional(op *kv.BatchOp) bool {
 func (b *Bucket) checkAtomicPublish(c *jetstream.StreamConfig) error {
 	switch {
 	case c.Mirror != nil:
-		return b.stream.Unsupported("write batch", "AtomicPublish", "is a mirror of stream "+c.Mirror.Name, "write batches to the bucket that it mirrors")
+		return b.stream.Unsupported("write batch", "AtomicPublish", "is a mirror of stream "+c.Mirror.Name,
+			"write batches to the bucket that it mirrors")
 	case !c.AllowAtomicPublish:
-		return b.noBatches("write batch", nil)
+		return b.stream.NoBatches("write batch", nil)
 	}
 	return nil
-}
-
-func (b *Bucket) noBatches(op string, cause error) error {
-	detail := fmt.Sprintf("bucket %q does not allow atomic batches, which need nats-server 2.12", b.name)
-	if cause != nil {
-		detail += ": " + cause.Error()
-	}
-	return &kv.UnsupportedError{
-		Op: op, Setting: "AtomicPublish", Detail: detail,
-		Advice: "open the bucket with fold.BucketConfig.TurnOnAtomicPublish, or run " + b.stream.FixCommand("--batches") +
-			"; it needs nats-server 2.12",
-	}
 }
 
 // refusedBatch is an error response to a message of a batch.
@@ -282,7 +272,7 @@ func (b *Bucket) batchRefused(ctx context.Context, s *batchWrite, err error) (bu
 		}
 		return bucket.Lasting, err
 	case jsclient.CodeBatchesOff:
-		return bucket.Lasting, b.noBatches(s.name, err)
+		return bucket.Lasting, b.stream.NoBatches(s.name, err)
 	case jsclient.CodeBatchTooLarge:
 		return bucket.Lasting, &kv.BatchSizeError{Ops: len(batch.Ops), Limit: int(statedNumber(err))}
 	case jsclient.CodeTTLDisabled, jsclient.CodeTTLInvalid:
@@ -312,7 +302,8 @@ func (b *Bucket) batchRefused(ctx context.Context, s *batchWrite, err error) (bu
 	case isOutOfStorage(refused.err) && b.mayHaveSplit(ctx, s, refused.err):
 		return bucket.Lasting, outcomeUnknown(batch.Ops,
 			fmt.Errorf("%w: %w", bucket.ErrPartOfBatch, jsclient.AsBucketError(b.name, refused.err)))
-	case jsclient.Code(refused.err) == jsclient.CodeInsufficient || isStoreFailure(refused.err): // the server can complete the batch after a restart
+	case jsclient.Code(refused.err) == jsclient.CodeInsufficient || isStoreFailure(refused.err):
+		// The server can complete the batch after a restart.
 		return bucket.Lasting, outcomeUnknown(batch.Ops, jsclient.AsBucketError(b.name, refused.err))
 	}
 	return bucket.Lasting, err

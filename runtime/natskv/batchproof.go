@@ -83,12 +83,14 @@ func (b *Bucket) mayHaveSplit(ctx context.Context, s *batchWrite, refusal error)
 	}
 	// The only operation is refused. But if its fence check ends the stream, a server's restart completes the batch.
 	check, _, err := b.stream.Read(ctx, jsclient.MsgGetRequest{LastFor: b.stream.Prefix + kv.CheckKey(s.check.key)})
-	return err != nil || check.Seq >= after.State.LastSeq && bytes.Contains(check.Header, []byte(kvstream.HeaderBatchID))
+	return err != nil ||
+		check.Seq >= after.State.LastSeq && bytes.Contains(check.Header, []byte(kvstream.HeaderBatchID))
 }
 
 // splitsBatches reports whether a stream checks the storage limit of refusal only while it stores a batch.
 func splitsBatches(c *jetstream.StreamConfig, refusal error) bool {
-	checkedFirst := jsclient.Code(refusal) == jsclient.CodeAccountFull && jsclient.ChecksAccountFirst(c.Metadata[jsclient.MetaVersion])
+	checkedFirst := jsclient.Code(refusal) == jsclient.CodeAccountFull &&
+		jsclient.ChecksAccountFirst(c.Metadata[jsclient.MetaVersion])
 	return c.Replicas <= 1 && !checkedFirst
 }
 
@@ -123,5 +125,6 @@ func (o *batchAttempt) lastOfKey(ctx context.Context, index int) (jsclient.Store
 // owns reports whether msg is operation index of this batch.
 func (o *batchAttempt) owns(msg jsclient.StoredMsg, index int) bool {
 	h := msg.Headers()
-	return kvstream.Header(h, kvstream.HeaderBatchID) == o.id && kvstream.Header(h, kvstream.HeaderBatchSeq) == strconv.Itoa(index+1+o.lead)
+	return kvstream.Header(h, kvstream.HeaderBatchID) == o.id &&
+		kvstream.Header(h, kvstream.HeaderBatchSeq) == strconv.Itoa(index+1+o.lead)
 }

@@ -78,8 +78,10 @@ func (b *Bucket) publishBatch(ctx, lookup context.Context, s *batchWrite) (last 
 	if refused, ok := errors.AsType[*refusedBatch](err); ok {
 		refused.committed = true
 	}
-	if jsclient.Code(err) == jsclient.CodeBatchIncomplete && errors.Is(b.api.Conn.LastError(), nats.ErrPermissionViolation) {
-		_ = backoff.Sleep(ctx, jsclient.ResendEvery) // a denied message leaves a gap, and that refusal can overtake the denial
+	if jsclient.Code(err) == jsclient.CodeBatchIncomplete &&
+		errors.Is(b.api.Conn.LastError(), nats.ErrPermissionViolation) {
+		// A denied message leaves a gap, and that refusal can overtake the denial.
+		_ = backoff.Sleep(ctx, jsclient.ResendEvery)
 	}
 	if denied, ok := natsperm.Cause(ctx, err).(*PermissionError); ok && !denied.Subscribe {
 		return 0, fmt.Errorf("nothing stored: %w", denied)

@@ -166,7 +166,8 @@ func (p *pipeline) publish(ctx context.Context, i int, subject string) error {
 	c.write.OwnKey, p.calls[i] = true, c
 	c.step(nil)
 	h = c.identify(h)
-	switch err := p.b.api.Conn.PublishMsg(&nats.Msg{Subject: subject, Reply: p.inbox + strconv.Itoa(i), Header: h, Data: op.Value}); {
+	msg := &nats.Msg{Subject: subject, Reply: p.inbox + strconv.Itoa(i), Header: h, Data: op.Value}
+	switch err := p.b.api.Conn.PublishMsg(msg); {
 	case err == nil:
 		return nil
 	case errors.Is(err, nats.ErrMaxPayload):

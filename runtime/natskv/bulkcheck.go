@@ -55,8 +55,10 @@ func (l bulkLog) Room(ctx context.Context, prefix string) (bulk.Room, error) {
 	}
 	info, err := b.stream.ReadSettings(ctx)
 	// The answer has up to 100,000 keys, and is smaller than their messages. Keys that it lacks count as not full.
-	if err == nil && info.Config.MaxMsgsPerSubject > 1 && (jsapi.Local(b.api.Conn, info) || b.stream.IsSmall(info.State.Bytes)) {
-		info, err = b.api.StreamInfoWith(ctx, b.stream.Name, map[string]string{"subjects_filter": b.stream.Prefix + prefix + ">"})
+	if err == nil && info.Config.MaxMsgsPerSubject > 1 &&
+		(jsapi.Local(b.api.Conn, info) || b.stream.IsSmall(info.State.Bytes)) {
+		info, err = b.api.StreamInfoWith(ctx, b.stream.Name,
+			map[string]string{"subjects_filter": b.stream.Prefix + prefix + ">"})
 	}
 	if err != nil {
 		return bulk.Room{}, err

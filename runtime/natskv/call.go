@@ -21,7 +21,7 @@ import (
 
 // This file has the loop of every write. bucket.Write decides each step, and explains why a refusal needs a proof.
 
-// headerCallID is ours. It replaces kvstream.HeaderMsgID where the server can't deduplicate, so that a read finds the ID.
+// headerCallID is ours. It replaces Nats-Msg-Id where the server can't deduplicate, so that a read finds the ID.
 const headerCallID = "Fold-Write"
 
 // idRoom is enough for an ID and the headers of a message's conditions, apart from the bucket's name in one of them.
@@ -78,7 +78,7 @@ func (b *Bucket) newCall(op, key string, size int64, deduplicate bool) *call {
 }
 
 // guard lets a call with a condition repeat an attempt whose reply is lost, if its ID can settle that. Heartbeats have
-// their own way, in urgent.go.
+// their own way, in writeBeat.
 func (c *call) guard(b *Bucket, ops ...kv.BatchOp) {
 	if c.write.Window == 0 || b.api.Heartbeats {
 		return
@@ -118,7 +118,8 @@ func (c *call) checkRepeat() error {
 
 // prepareRepeat waits until an attempt may follow a lost one, and returns the context for that attempt.
 func (c *call) prepareRepeat(ctx context.Context, b *Bucket) (context.Context, error) {
-	if err := backoff.Sleep(ctx, backoff.Shorten(backoff.Double(kvstream.WriteWaitFirst, c.sent, jsclient.ResendEvery))); err != nil {
+	pause := backoff.Shorten(backoff.Double(kvstream.WriteWaitFirst, c.sent, jsclient.ResendEvery))
+	if err := backoff.Sleep(ctx, pause); err != nil {
 		return ctx, err
 	}
 	c.sent++
@@ -331,7 +332,8 @@ func refusalOf(err error, check fenceCheck, expect ...uint64) bucket.Refused {
 // dependsOnLeader reports whether err is a refusal that another leader with the same settings may not give.
 func dependsOnLeader(err error) bool {
 	switch jsclient.Code(err) {
-	case jsclient.CodeMessageTooLarge, jsclient.CodeTTLInvalid, jsclient.CodeTTLDisabled, jsclient.CodeRollupRefused, jsclient.CodeBatchesOff, jsclient.CodeBatchTooLarge,
+	case jsclient.CodeMessageTooLarge, jsclient.CodeTTLInvalid, jsclient.CodeTTLDisabled, jsclient.CodeRollupRefused,
+		jsclient.CodeBatchesOff, jsclient.CodeBatchTooLarge,
 		jsclient.CodeBatchHeaderRefused, jsclient.CodeSealed:
 		return false
 	}

@@ -74,7 +74,8 @@ func (h ConnectHooks) install(n *nats.Options) error {
 	}
 	n.AsyncErrorCB = func(nc *nats.Conn, sub *nats.Subscription, err error) {
 		if natsperm.DeniesReplies(nc, err) { // only a reconnect subscribes again, and the permission may be back by then
-			time.AfterFunc(jsclient.ResendEvery, func() { _ = nc.ForceReconnect() }) // fails only on a closed connection
+			// ForceReconnect fails only on a closed connection.
+			time.AfterFunc(jsclient.ResendEvery, func() { _ = nc.ForceReconnect() })
 		}
 		if h.Error != nil {
 			h.Error(err)

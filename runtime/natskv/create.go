@@ -34,7 +34,8 @@ func (c creator) create(ctx context.Context) (*jetstream.StreamInfo, error) {
 	}
 	// Some providers reply late or in another format. Send the request once more, and let the lookup decide.
 	err := c.stream.API.Request(ctx, "STREAM.CREATE."+c.stream.Name, cfg, new(jetstream.StreamInfo))
-	if jsclient.Code(err) == jsclient.CodeConsumerLimit { // the account has a lower limit, which replaces the server's default too
+	if jsclient.Code(err) == jsclient.CodeConsumerLimit {
+		// The account has a lower limit, which replaces the server's default too.
 		cfg.MaxConsumers = -1
 		err = c.stream.API.Request(ctx, "STREAM.CREATE."+c.stream.Name, cfg, new(jetstream.StreamInfo))
 	}
@@ -50,7 +51,9 @@ func (c creator) create(ctx context.Context) (*jetstream.StreamInfo, error) {
 	}
 	info, lookup := c.stream.API.StreamInfo(ctx, c.stream.Name)
 	// In a cluster, a server that has not applied the creation yet can answer the lookup.
-	for until := time.Now().Add(jsclient.LeaderWait); created && jsclient.Code(lookup) == jsclient.CodeStreamNotFound && time.Now().Before(until) && backoff.Sleep(ctx, jsclient.NoLeaderPause) == nil; {
+	until := time.Now().Add(jsclient.LeaderWait)
+	for created && jsclient.Code(lookup) == jsclient.CodeStreamNotFound && time.Now().Before(until) &&
+		backoff.Sleep(ctx, jsclient.NoLeaderPause) == nil {
 		info, lookup = c.stream.API.StreamInfo(ctx, c.stream.Name)
 	}
 	if lookup != nil && err != nil {
@@ -62,8 +65,8 @@ func (c creator) create(ctx context.Context) (*jetstream.StreamInfo, error) {
 	return info, lookup
 }
 
-// awaitReplicas gives the replicas of a new bucket up to jsclient.LeaderWait to join it. A majority is enough to create a bucket,
-// but the clients of a server that is still rejoining its cluster would not find it.
+// awaitReplicas gives the replicas of a new bucket up to jsclient.LeaderWait to join it. A majority is enough to create
+// a bucket, but the clients of a server that is still rejoining its cluster would not find it.
 func (c creator) awaitReplicas(ctx context.Context, info *jetstream.StreamInfo) {
 	ctx, cancel := context.WithTimeout(ctx, jsclient.LeaderWait)
 	defer cancel()
@@ -129,12 +132,14 @@ func (c creator) enableAtomicPublish(ctx context.Context, info *jetstream.Stream
 // or the account is at its stream limit.
 func isAlreadyThere(err error) bool {
 	e, ok := errors.AsType[*APIError](err)
-	return ok && (e.Code == jsclient.CodeStreamExists || e.ErrCode == jsclient.CodeStreamExists || strings.Contains(e.Description, "maximum number of streams"))
+	return ok && (e.Code == jsclient.CodeStreamExists || e.ErrCode == jsclient.CodeStreamExists ||
+		strings.Contains(e.Description, "maximum number of streams"))
 }
 
 func (c creator) createRefused(err error) error {
 	if jsclient.Code(err) == jsclient.CodeMaxBytesRequired {
-		return c.stream.Unsupported("create bucket", "MaxBytes", "needs a size limit in this account: "+err.Error(), "set fold.BucketConfig.MaxBytes")
+		return c.stream.Unsupported("create bucket", "MaxBytes", "needs a size limit in this account: "+err.Error(),
+			"set fold.BucketConfig.MaxBytes")
 	}
 	return fmt.Errorf("create: %w", err)
 }

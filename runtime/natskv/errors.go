@@ -51,7 +51,8 @@ type APIError = jsclient.APIError
 // isMismatch reports whether a message was refused because a condition failed, or could not be checked yet.
 func isMismatch(err error) bool {
 	code := jsclient.Code(err)
-	return code == jsclient.CodeWrongLastSeq || code == jsclient.CodeWrongLastSeqConstant || code == jsclient.CodeLastSeqNotReady
+	return code == jsclient.CodeWrongLastSeq || code == jsclient.CodeWrongLastSeqConstant ||
+		code == jsclient.CodeLastSeqNotReady
 }
 
 // isOverloaded reports whether a message was refused because the stream's queue is full.

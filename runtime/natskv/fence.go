@@ -185,11 +185,16 @@ func (b *Bucket) fenceLimitError(err error) error {
 	no := &kv.UnsupportedError{Op: "fence", Detail: fmt.Sprintf("bucket %q has no room for the record's %d messages: %s", b.name, protocol.FenceKeys, api.Description)}
 	switch full := api.ErrCode == jsclient.CodeStoreFailed; {
 	case api.ErrCode == jsclient.CodeMessageTooLarge:
-		no.Setting, no.Advice = "MaxValueSize", "allow values of 1024 bytes or more: run "+b.stream.FixCommand("--max-value-size 1024")
+		no.Setting, no.Advice = "MaxValueSize",
+			"allow values of 1024 bytes or more: run "+b.stream.FixCommand("--max-value-size 1024")
 	case full && strings.Contains(api.Description, "maximum bytes"):
-		no.Setting, no.Advice = "MaxBytes", fmt.Sprintf("delete rows and run `nats kv compact %s`, or raise the limit that %s shows, by adding --fix and a larger --max-bytes", b.name, b.api.CheckCommand(b.stream.Name))
+		no.Setting, no.Advice = "MaxBytes",
+			fmt.Sprintf("delete rows and run `nats kv compact %s`, or raise the limit that %s shows, "+
+				"by adding --fix and a larger --max-bytes", b.name, b.api.CheckCommand(b.stream.Name))
 	case full && strings.Contains(api.Description, "maximum messages"):
-		no.Setting, no.Advice = "MaxMsgs", fmt.Sprintf("delete rows and run `nats kv compact %s`, or remove the limit: `nats stream edit %s --max-msgs=-1`", b.name, b.stream.Name)
+		no.Setting, no.Advice = "MaxMsgs",
+			fmt.Sprintf("delete rows and run `nats kv compact %s`, or remove the limit: "+
+				"`nats stream edit %s --max-msgs=-1`", b.name, b.stream.Name)
 		no.Advice += b.stream.EditWarning()
 	default:
 		return err
@@ -211,7 +216,7 @@ func (b *Bucket) checkFenceable(c *jetstream.StreamConfig) error {
 	case c.Retention != jetstream.LimitsPolicy:
 		return refuse("Retention", fmt.Sprintf("has retention %v, which removes consumed messages", c.Retention), "re-create the bucket with the retention \"limits\"")
 	case !c.AllowAtomicPublish:
-		return b.noBatches("fence", nil)
+		return b.stream.NoBatches("fence", nil)
 	case c.MaxAge > 0 && !c.AllowMsgTTL:
 		return refuse("MessageTTL", fmt.Sprintf("would lose its fence record after %v", c.MaxAge), b.keepRecordAdvice())
 	case kvstream.DiscardsOld(c):
@@ -235,7 +240,8 @@ func (b *Bucket) checkOutlivesRestart(c *jetstream.StreamConfig) error {
 }
 
 func (b *Bucket) keepRecordAdvice() string {
-	return "run " + b.stream.FixCommand("--marker-ttl 1s") + ", or create the bucket with fold.BucketConfig.MarkerTTL; or set no max age"
+	return "run " + b.stream.FixCommand("--marker-ttl 1s") +
+		", or create the bucket with fold.BucketConfig.MarkerTTL; or set no max age"
 }
 
 // CheckFence returns a *kv.UnsupportedError if the bucket's present settings can't keep a fencing token. It also returns an
@@ -249,7 +255,8 @@ func (b *Bucket) CheckFence(ctx context.Context) error {
 	if err := cmp.Or(b.checkFenceable(config), b.checkOutlivesRestart(config)); err != nil {
 		return err
 	}
-	if config.MaxAge > 0 && stored.msg.Seq != 0 && kvstream.Header(stored.header, kvstream.HeaderTTL) != kvstream.TTLNever {
+	if config.MaxAge > 0 && stored.msg.Seq != 0 &&
+		kvstream.Header(stored.header, kvstream.HeaderTTL) != kvstream.TTLNever {
 		return fmt.Errorf("bucket %q: %w", b.name, bucket.ErrAgesOut)
 	}
 	return nil

@@ -42,7 +42,8 @@ func (b *Bucket) fenceToExpect(ctx context.Context, fence uint64) (uint64, error
 	if err != nil {
 		return 0, fmt.Errorf("nothing stored: %w", err)
 	}
-	if !b.stream.Settings.Load().Config.AllowAtomicPublish { // it can't be fenced, and nats-server 2.10 would check the row's key instead
+	if !b.stream.Settings.Load().Config.AllowAtomicPublish {
+		// It can't be fenced, and nats-server 2.10 would check the row's key instead.
 		return fence, nil
 	}
 	return noRecord, nil

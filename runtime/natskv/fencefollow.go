@@ -77,7 +77,8 @@ func (b *Bucket) writeAtTail(ctx context.Context, name string, op kv.BatchOp, fe
 		h := b.opHeader(&op)
 		h[kvstream.HeaderExpectedSeq] = []string{strconv.FormatUint(expect, 10)}
 		seq, err := b.publishAtTail(ctx, name, b.message(op.Key, op.Value, h), fence)
-		missed = jsclient.Code(err) == jsclient.CodeWrongLastSeq || jsclient.Code(err) == jsclient.CodeWrongLastSeqConstant
+		missed = jsclient.Code(err) == jsclient.CodeWrongLastSeq ||
+			jsclient.Code(err) == jsclient.CodeWrongLastSeqConstant
 		switch {
 		case err == nil:
 			return kv.Revision(seq), false, nil

@@ -34,7 +34,8 @@ func (b *Bucket) Heartbeats(ctx context.Context, create bool) (kv.Bucket, error)
 	case data.Mirror != nil:
 		return nil, fmt.Errorf("bucket %q: the heartbeats are beside its origin %s, which can't be reached", b.name, data.Mirror.Name)
 	case len(data.Sources) > 0:
-		return nil, b.stream.Unsupported("heartbeats", "Sources", "sources rows from other streams", "open sessions and campaign on the bucket that the rows are written to")
+		return nil, b.stream.Unsupported("heartbeats", "Sources", "sources rows from other streams",
+			"open sessions and campaign on the bucket that the rows are written to")
 	}
 	beats, err := LazyBind(b.js, side.Heartbeats.Bucket(b.name), BucketConfig{AtomicPublish: Off, MaxControlLine: b.cfg.MaxControlLine, Timeout: b.cfg.Timeout})
 	if err != nil {
@@ -150,7 +151,8 @@ func (h *heartbeats) Remove(ctx context.Context, key string, at kv.Version, last
 	default:
 		at = written
 	}
-	err := h.api.Request(ctx, "STREAM.PURGE."+h.stream.Name, map[string]any{"filter": h.stream.Prefix + key, "seq": at.Seq() + 1}, nil)
+	err := h.api.Request(ctx, "STREAM.PURGE."+h.stream.Name,
+		map[string]any{"filter": h.stream.Prefix + key, "seq": at.Seq() + 1}, nil)
 	if err != nil {
 		return jsclient.AsBucketError(h.name, err)
 	}

@@ -23,12 +23,10 @@ const (
 	writeWaitMost = 500 * time.Millisecond
 )
 
-const ()
-
 // replyIsLost reports whether err ended the wait for a reply that another attempt may get.
 func replyIsLost(err error) bool {
-	return errors.Is(err, kvstream.ErrLeaderChanged) || errors.Is(err, kvstream.ErrNoReply) || errors.Is(err, nats.ErrDisconnected) ||
-		jsclient.IsSocketError(err)
+	return errors.Is(err, kvstream.ErrLeaderChanged) || errors.Is(err, kvstream.ErrNoReply) ||
+		errors.Is(err, nats.ErrDisconnected) || jsclient.IsSocketError(err)
 }
 
 // leaderless reports whether err means that no leader received the message.

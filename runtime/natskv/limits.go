@@ -21,19 +21,22 @@ func (e *limitError) Unwrap() error { return e.error }
 func (e *limitError) Hint() string  { return e.hint }
 
 func (e *limitError) Is(target error) bool {
-	return target == bucket.ErrTooLarge && (errors.Is(e.error, nats.ErrMaxPayload) || jsclient.Code(e.error) == jsclient.CodeMessageTooLarge)
+	return target == bucket.ErrTooLarge &&
+		(errors.Is(e.error, nats.ErrMaxPayload) || jsclient.Code(e.error) == jsclient.CodeMessageTooLarge)
 }
 
 // withLimit adds a hint to err if it means that a message of size bytes exceeds a limit.
 func (b *Bucket) withLimit(err error, size int64) error {
 	switch code := jsclient.Code(err); {
 	case errors.Is(err, nats.ErrMaxPayload):
-		return &limitError{fmt.Errorf("message of %d bytes, the server's limit is %d: %w", size, b.api.Conn.MaxPayload(), err),
+		return &limitError{fmt.Errorf("message of %d bytes, the server's limit is %d: %w", size,
+			b.api.Conn.MaxPayload(), err),
 			fmt.Sprintf("write a smaller value, or set `max_payload: %d` or more in the configuration of each NATS server", size+headerRoom)}
 	case code == jsclient.CodeMessageTooLarge:
 		return &limitError{fmt.Errorf("message of at least %d bytes: %w", size, err), b.hintValueSize(size)}
 	case isFull(err):
-		return &limitError{err, "the bucket is full; " + b.api.CheckCommand(b.stream.Name) + " shows its limits, and raises its size with --fix --max-bytes" +
+		return &limitError{err, "the bucket is full; " + b.api.CheckCommand(b.stream.Name) +
+			" shows its limits, and raises its size with --fix --max-bytes" +
 			b.stream.CreateKeyValueWarning()}
 	case isOutOfStorage(err):
 		return &limitError{err, hintStorage}

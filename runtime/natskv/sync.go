@@ -77,7 +77,10 @@ func (b *Bucket) readHead(ctx context.Context) (*jetstream.StreamInfo, time.Dura
 func (b *Bucket) confirmedHead(info *jetstream.StreamInfo, took time.Duration) kv.LogInfo {
 	b.watches.Offer(info)
 	head := b.stream.LogInfo(info)
-	reading := pace.Reading{Took: took, Consumers: head.Consumers, Head: head.Last, Replicated: info.Config.Replicas > 1, SeesMarkers: b.watches.WatchesAllKeys()}
+	reading := pace.Reading{
+		Took: took, Consumers: head.Consumers, Head: head.Last,
+		Replicated: info.Config.Replicas > 1, SeesMarkers: b.watches.WatchesAllKeys(),
+	}
 	head.Askers = b.api.Crowd.Asked(reading, time.Now())
 	return head
 }
@@ -108,7 +111,10 @@ func (b *Bucket) shareProof(ctx context.Context) (head kv.LogInfo, shared bool, 
 }
 
 func answerOf(info *jetstream.StreamInfo) settle.Answer {
-	return settle.Answer{Leader: jsclient.LeaderOf(info), At: kvstream.Nanos(info.TimeStamp), LastAt: kvstream.Nanos(info.State.LastTime)}
+	return settle.Answer{
+		Leader: jsclient.LeaderOf(info), At: kvstream.Nanos(info.TimeStamp),
+		LastAt: kvstream.Nanos(info.State.LastTime),
+	}
 }
 
 // storeMarker stores the marker of Head. It names its sender, so that folds can count the nodes that ask.

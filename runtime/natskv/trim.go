@@ -53,7 +53,8 @@ func (t trimmer) LocalState(ctx context.Context) (trim.Bucket, error) {
 	if err := b.ready(ctx); err != nil {
 		return trim.Bucket{}, err
 	}
-	info, err := b.api.StreamInfoWith(ctx, b.stream.Name, map[string]string{"subjects_filter": b.stream.Prefix + trim.RecordKey})
+	info, err := b.api.StreamInfoWith(ctx, b.stream.Name,
+		map[string]string{"subjects_filter": b.stream.Prefix + trim.RecordKey})
 	if err != nil {
 		return trim.Bucket{}, jsclient.AsBucketError(b.name, err)
 	}
@@ -104,7 +105,8 @@ func (t trimmer) Record(ctx context.Context, r trim.Record) error {
 	}
 }
 
-// raiseRecord stores r unless the stored record reaches as far. The message is a delete marker, so other clients list no new key.
+// raiseRecord stores r unless the stored record reaches as far. The message is a delete marker, so other clients list
+// no new key.
 func (t trimmer) raiseRecord(ctx context.Context, r trim.Record) error {
 	b := t.b
 	for {

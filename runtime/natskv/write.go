@@ -47,7 +47,10 @@ func (b *Bucket) Delete(ctx context.Context, key string, o kv.DeleteOptions) (kv
 // deleteHeader returns the operation name and headers of a delete or purge.
 func deleteHeader(purge bool) (op string, h nats.Header) {
 	if purge {
-		return "purge", nats.Header{kvstream.HeaderOperation: {kvstream.OperationPurge}, kvstream.HeaderRollup: {kvstream.RollupSubject}}
+		return "purge", nats.Header{
+			kvstream.HeaderOperation: {kvstream.OperationPurge},
+			kvstream.HeaderRollup:    {kvstream.RollupSubject},
+		}
 	}
 	return "delete", nats.Header{kvstream.HeaderOperation: {kvstream.OperationDel}}
 }
@@ -122,7 +125,8 @@ func (b *Bucket) write(ctx context.Context, name string, op kv.BatchOp) (kv.Vers
 // lost race may leave no other proof than that there was a sole leader.
 func (b *Bucket) prepareForRaces(ctx context.Context, op *kv.BatchOp) error {
 	c := &b.stream.Settings.Load().Config
-	if c.Replicas <= 1 || b.api.Heartbeats || !isConditional(op) || jsclient.ServerDeduplicates(c) || b.stream.RecentSettings() != nil {
+	if c.Replicas <= 1 || b.api.Heartbeats || !isConditional(op) || jsclient.ServerDeduplicates(c) ||
+		b.stream.RecentSettings() != nil {
 		return nil
 	}
 	_, err := b.stream.ReadSettings(ctx)

@@ -213,7 +213,7 @@ type MsgGetRequest struct {
 	NextFor string `json:"next_by_subj,omitempty"` // the first from Seq on
 }
 
-// Message sends a STREAM.MSG.GET; found is false when there is no such message. Package kvstream says when that is safe.
+// Message sends a STREAM.MSG.GET; found is false when there is no such message. kvstream says when that is safe.
 func (a API) Message(ctx context.Context, stream string, req MsgGetRequest) (msg StoredMsg, found bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()

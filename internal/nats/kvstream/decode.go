@@ -45,7 +45,7 @@ const (
 	// HeaderBatchPlace is ours: "2/5" on the second of five messages. A mirror keeps it, and removes the server's headers.
 	HeaderBatchPlace   = "Fold-Batch"
 	HeaderExpectedLast = "Nats-Expected-Last-Sequence"
-	// HeaderMsgID is the ID by which the server drops duplicates, as natskv's call.go explains. It also keeps a batch from nats-server
+	// HeaderMsgID is the ID by which the server drops duplicates. It also keeps a batch from nats-server
 	// 2.12.0, the only release that refuses this header in a batch. The server that would commit the batch decides, so
 	// the
 	// versions of the others don't matter, nor does a change of the leader.
@@ -63,7 +63,8 @@ func (st *Stream) ApplyHeaders(u *kv.Update, h nats.Header, size int) {
 	u.Op, u.Reason = kv.OpPut, kv.ReasonUser
 	if len(h) == 0 {
 		if size == 0 {
-			u.Op = kindToOp(protocol.EventKindOf(protocol.KVOperationNone, protocol.MarkerNone, true, st.EmptyIsTombstone))
+			u.Op = kindToOp(protocol.EventKindOf(protocol.KVOperationNone, protocol.MarkerNone, true,
+				st.EmptyIsTombstone))
 		}
 		return
 	}
@@ -162,6 +163,7 @@ func kindToOp(k protocol.EventKind) kv.Op {
 	}
 }
 
+// DecodeStored converts a message that was read to an update.
 func (st *Stream) DecodeStored(msg jsclient.StoredMsg) (kv.Update, error) {
 	u := kv.Update{
 		Key:      strings.TrimPrefix(msg.Subject, st.Prefix),

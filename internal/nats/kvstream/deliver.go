@@ -66,7 +66,8 @@ func (st *Stream) readLarge(ctx context.Context, req jsclient.MsgGetRequest) (js
 // deliver has a new consumer deliver the message for req, within patience. That is zero if the consumer has none, or if
 // needsLeader is set and the consumer is on another replica.
 func (st *Stream) deliver(
-	ctx context.Context, info *jetstream.StreamInfo, req jsclient.MsgGetRequest, needsLeader bool, patience time.Duration,
+	ctx context.Context, info *jetstream.StreamInfo, req jsclient.MsgGetRequest, needsLeader bool,
+	patience time.Duration,
 ) (msg jsclient.StoredMsg, onLeader bool, err error) {
 	c := st.NewConsumerConfig(&info.Config, kv.AllKeys(), "last")
 	c.FilterSubject = req.LastFor

@@ -53,7 +53,8 @@ func FuzzStoredHeaders(f *testing.F) {
 	f.Fuzz(func(t *testing.T, block, data []byte) {
 		for _, deletes := range []bool{false, true} {
 			b := &Stream{Prefix: "$KV.b.", Config: Config{EmptyIsTombstone: deletes}}
-			u, err := b.DecodeStored(jsclient.StoredMsg{Subject: "$KV.b.k", Seq: 9, Header: block, Data: data, Time: at})
+			u, err := b.DecodeStored(jsclient.StoredMsg{Subject: "$KV.b.k", Seq: 9, Header: block, Data: data,
+				Time: at})
 			if err != nil {
 				return // refused, and so nothing was decided
 			}

@@ -15,6 +15,7 @@ import (
 )
 
 const (
+	// WriteWaitFirst is the first pause after a transient failure.
 	WriteWaitFirst = 5 * time.Millisecond
 	// replyLost is when a reply counts as lost although the leader is the same, as after a leaf node has reconnected.
 	// A leader that is only slow should have answered by then, since a refusal of the next attempt proves less.
@@ -77,7 +78,8 @@ func (st *Stream) WhileLeading(ctx context.Context, repeatsUntil time.Time) (_ c
 		return ctx, func() {}
 	}
 	reach, sent := st.API.Reach, time.Now()
-	before, acked, patience := cmp.Or(reach.LastInfo(), st.Settings.Load().StreamInfo), reach.Acked.Load(), jsclient.ResendEvery
+	before, acked := cmp.Or(reach.LastInfo(), st.Settings.Load().StreamInfo), reach.Acked.Load()
+	patience := jsclient.ResendEvery
 	if reach.IsReplicated() && !st.API.Heartbeats {
 		patience = reach.ReplyPatience()
 	}

@@ -51,7 +51,9 @@ type overdueRead struct {
 type WatchedKeys string
 
 // Read reads one message from the stream leader. found is false if there is none.
-func (st *Stream) Read(ctx context.Context, req jsclient.MsgGetRequest) (msg jsclient.StoredMsg, found bool, err error) {
+func (st *Stream) Read(
+	ctx context.Context, req jsclient.MsgGetRequest,
+) (msg jsclient.StoredMsg, found bool, err error) {
 	info := st.API.Reach.LastInfo()
 	isOwnRecord := st.API.Heartbeats || kv.Reserved(strings.TrimPrefix(req.LastFor+req.NextFor, st.Prefix)) // and small
 	if isOwnRecord || info == nil || side.Describes(info.Config.Description) || jsapi.Local(st.API.Conn, info) {
@@ -81,7 +83,9 @@ func (st *Stream) Read(ctx context.Context, req jsclient.MsgGetRequest) (msg jsc
 }
 
 // readRemote is read for a reply that may cross a leaf node's link. The message is zero if there is none.
-func (st *Stream) readRemote(ctx context.Context, req jsclient.MsgGetRequest, info *jetstream.StreamInfo) (jsclient.StoredMsg, error) {
+func (st *Stream) readRemote(
+	ctx context.Context, req jsclient.MsgGetRequest, info *jetstream.StreamInfo,
+) (jsclient.StoredMsg, error) {
 	ctx, cancel := st.Deadline(ctx)
 	defer cancel()
 	if st.mayBeLarge(ctx, req, info) {
@@ -89,7 +93,7 @@ func (st *Stream) readRemote(ctx context.Context, req jsclient.MsgGetRequest, in
 	}
 	slot := &st.remote.overdue[(xxhash.Sum64String(req.LastFor)+req.Seq)%uint64(len(st.remote.overdue))]
 	var delivering atomic.Bool
-	msg, err := jsclient.Resend(ctx, st.API, jsclient.ResendEvery, func(ctx context.Context) (jsclient.StoredMsg, error) {
+	try := func(ctx context.Context) (jsclient.StoredMsg, error) {
 		leader := jsclient.LeaderOf(st.API.Reach.LastInfo())
 		if lost := slot.Load(); lost != nil && lost.req == req {
 			if delivering.Swap(true) { // an earlier copy of the request is finding out
@@ -108,7 +112,8 @@ func (st *Stream) readRemote(ctx context.Context, req jsclient.MsgGetRequest, in
 		}
 		defer time.AfterFunc(readOverdue, func() { slot.Store(&overdueRead{req, leader}) }).Stop()
 		return st.API.MessageOnce(ctx, st.Name, req)
-	})
+	}
+	msg, err := jsclient.Resend(ctx, st.API, jsclient.ResendEvery, try)
 	lost := slot.Load()
 	wasOverdue := err == nil && lost != nil && lost.req == req && slot.CompareAndSwap(lost, nil)
 	if wasOverdue && !st.IsSmall(msg.Size()) {
@@ -157,12 +162,15 @@ func (st *Stream) isSmallAtAReplica(ctx context.Context, req jsclient.MsgGetRequ
 	return err == nil && st.IsSmall(uint64(jsclient.MessageSize(reply.Header, reply.Data)))
 }
 
+// IsSmall reports whether a message of this size fits in a reply to STREAM.MSG.GET.
 func (st *Stream) IsSmall(bytes uint64) bool {
 	return bytes <= uint64(jsapi.LargestGet(st.API.Conn.MaxPayload()))
 }
 
 // ReadMessage reads a message for a write, so it tries again when the connection moves to another server.
-func (st *Stream) ReadMessage(ctx context.Context, req jsclient.MsgGetRequest) (msg jsclient.StoredMsg, found bool, err error) {
+func (st *Stream) ReadMessage(
+	ctx context.Context, req jsclient.MsgGetRequest,
+) (msg jsclient.StoredMsg, found bool, err error) {
 	msg, found, err = st.Read(ctx, req)
 	for st.readAgain(ctx, err) {
 		msg, found, err = st.Read(ctx, req)

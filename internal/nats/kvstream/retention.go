@@ -27,6 +27,7 @@ func ListReserved(prefix string) any {
 // originSilence is how long a connected mirror may receive nothing. Its origin sends a heartbeat every second.
 const originSilence = 3 * time.Second
 
+// LogInfo converts the stream's info, and updates Unlimited.
 func (st *Stream) LogInfo(info *jetstream.StreamInfo) kv.LogInfo {
 	st.Unlimited.Store(info.Config.MaxBytes <= 0 && info.Config.MaxMsgs <= 0 && info.Config.Mirror == nil)
 	maxBytes, maxMessages := limits(&info.Config)

@@ -22,6 +22,7 @@ type Settings struct {
 	reconnects uint64 // after a reconnect the server may be another version
 }
 
+// CacheSettings keeps info as the current settings.
 func (st *Stream) CacheSettings(info *jetstream.StreamInfo) {
 	st.Settings.Store(&Settings{info, time.Now(), st.API.Reconnects()})
 }
@@ -38,6 +39,7 @@ func (st *Stream) RecentSettings() *Settings {
 	return nil
 }
 
+// ReadSettings reads the stream's info from its leader, and caches it.
 func (st *Stream) ReadSettings(ctx context.Context) (*jetstream.StreamInfo, error) {
 	info, err := st.API.StreamInfo(ctx, st.Name)
 	for st.readAgain(ctx, err) {
@@ -63,6 +65,7 @@ func (st *Stream) Require(ctx context.Context, check func(*jetstream.StreamConfi
 	return check(&info.Config)
 }
 
+// Unreplicated reports whether recent settings show a single replica.
 func (st *Stream) Unreplicated() bool {
 	s := st.RecentSettings()
 	return s != nil && s.Config.Replicas <= 1
@@ -73,17 +76,20 @@ func (st *Stream) CheckTTL(c *jetstream.StreamConfig, ttl time.Duration) error {
 	op := "TTL " + ttl.String()
 	switch {
 	case st.NoTTLs:
-		return st.Unsupported(op, "NoTTLs", "is stated to have no TTLs", "unset fold.BucketConfig.NoTTLs on every node first")
+		return st.Unsupported(op, "NoTTLs", "is stated to have no TTLs",
+			"unset fold.BucketConfig.NoTTLs on every node first")
 	case c.Mirror != nil && jsclient.LevelOfVersion(st.API.Conn.ConnectedServerVersion()) >= jsclient.LevelMessageTTL:
 		// The origin's settings can't be read, so its server decides.
 	case !c.AllowMsgTTL:
 		return st.Unsupported(op, "MessageTTL", "does not allow per-message TTLs, which need nats-server 2.11",
-			"on nats-server 2.11 or later, create the bucket with fold.BucketConfig.MessageTTL, or run "+st.FixCommand("--ttls"))
+			"on nats-server 2.11 or later, create the bucket with fold.BucketConfig.MessageTTL, or run "+
+				st.FixCommand("--ttls"))
 	case c.MaxAge > 0 && ttl > c.MaxAge:
 		return st.Unsupported(op, "MaxAge", fmt.Sprintf("removes every value after %v", c.MaxAge),
 			fmt.Sprintf("use a TTL of at most %v, or raise the bucket's max age", c.MaxAge))
 	case c.MaxMsgsPerSubject != 1 && ttl < MarkerLife(c)-time.Second: // a TTL is exact to a second anyway
-		return st.Unsupported(op, "MarkerTTL", fmt.Sprintf("keeps history and markers, so the server would keep the value for %v", MarkerLife(c)),
+		return st.Unsupported(op, "MarkerTTL",
+			fmt.Sprintf("keeps history and markers, so the server would keep the value for %v", MarkerLife(c)),
 			fmt.Sprintf("use a TTL of at least %v, or a bucket with a history of 1", MarkerLife(c)))
 	}
 	return nil
@@ -96,7 +102,8 @@ func (st *Stream) CheckOwnsWrites(c *jetstream.StreamConfig) error {
 		return st.Unsupported("sync", "Mirror", "lags stream "+c.Mirror.Name+", which acknowledges the writes",
 			"follow the bucket that it mirrors, or pass the revision of a write to WaitApplied")
 	case len(c.Sources) > 0:
-		return st.Unsupported("sync", "Sources", "lags its source, stream "+c.Sources[0].Name+", which acknowledges writes",
+		return st.Unsupported("sync", "Sources",
+			"lags its source, stream "+c.Sources[0].Name+", which acknowledges writes",
 			"follow the bucket that it sources; for a write to this bucket itself, pass its revision to WaitApplied")
 	}
 	return nil
@@ -105,7 +112,8 @@ func (st *Stream) CheckOwnsWrites(c *jetstream.StreamConfig) error {
 // MaySkipMessages reports whether the bucket's server may acknowledge a batch of which it has left out a message.
 func (st *Stream) MaySkipMessages() bool {
 	c := &st.Settings.Load().Config
-	return c.Replicas <= 1 && jsclient.LevelOfVersion(c.Metadata[jsclient.MetaVersion]) < jsclient.LevelConsumerLimit // that is the level of 2.15
+	// LevelConsumerLimit is the level of 2.15.
+	return c.Replicas <= 1 && jsclient.LevelOfVersion(c.Metadata[jsclient.MetaVersion]) < jsclient.LevelConsumerLimit
 }
 
 // MarkerLife returns how long the server keeps an age-out marker. The max age removes markers too.
@@ -116,8 +124,12 @@ func MarkerLife(c *jetstream.StreamConfig) time.Duration {
 	return c.SubjectDeleteMarkerTTL
 }
 
+// Unsupported returns the error for a setting that rules out op. detail follows the name of the bucket.
 func (st *Stream) Unsupported(op, setting, detail, advice string) error {
-	return &kv.UnsupportedError{Op: op, Setting: setting, Detail: fmt.Sprintf("bucket %q %s", st.Bucket, detail), Advice: advice}
+	return &kv.UnsupportedError{
+		Op: op, Setting: setting, Detail: fmt.Sprintf("bucket %q %s", st.Bucket, detail),
+		Advice: advice,
+	}
 }
 
 // FixCommand returns the command that gives the bucket a setting, in backquotes.
@@ -140,4 +152,17 @@ func (st *Stream) CreateKeyValueWarning() string {
 		return ""
 	}
 	return " (a service that calls CreateKeyValue with the old settings will then not start, so have it call KeyValue)"
+}
+
+// NoBatches returns the error for a bucket without atomic batches. cause may be nil.
+func (st *Stream) NoBatches(op string, cause error) error {
+	detail := fmt.Sprintf("bucket %q does not allow atomic batches, which need nats-server 2.12", st.Bucket)
+	if cause != nil {
+		detail += ": " + cause.Error()
+	}
+	return &kv.UnsupportedError{
+		Op: op, Setting: "AtomicPublish", Detail: detail,
+		Advice: "open the bucket with fold.BucketConfig.TurnOnAtomicPublish, or run " + st.FixCommand("--batches") +
+			"; it needs nats-server 2.12",
+	}
 }

@@ -125,7 +125,9 @@ func (st *Stream) Reach(ctx context.Context, heard func()) error {
 }
 
 // NewConsumerConfig returns the settings of a consumer of the bucket's keys, within the stream's limits.
-func (st *Stream) NewConsumerConfig(stream *jetstream.StreamConfig, scope kv.Scope, deliver string) jsclient.ConsumerConfig {
+func (st *Stream) NewConsumerConfig(
+	stream *jetstream.StreamConfig, scope kv.Scope, deliver string,
+) jsclient.ConsumerConfig {
 	c := jsclient.ConsumerConfig{
 		DeliverPolicy: deliver, AckPolicy: "none", ReplayPolicy: "instant",
 		InactiveThreshold: st.InactiveThreshold, Replicas: 1, MemoryStorage: true,

@@ -15,6 +15,7 @@ import (
 
 var wildcardRef = regexp.MustCompile(`\{\{\s*[wW]ildcard\s*\(\s*(\d+)\s*\)\s*\}\}`)
 
+// OwnPrefix returns $KV.<bucket>., which differs from Prefix if the stream has the keys of another bucket.
 func (st *Stream) OwnPrefix() string { return jsclient.SubjectPrefix + st.Bucket + "." }
 
 // StreamKeys returns the key prefix of a stream that is not a mirror.
@@ -39,7 +40,8 @@ func (st *Stream) StreamKeys(c *jetstream.StreamConfig) (string, error) {
 		for i, subject := range stored {
 			if overlap(cmp.Or(t.Source, ">"), subject) {
 				setting, stored[i] = "SubjectTransform", t.Destination
-				if _, keys := jsclient.SplitSubject(t.Source); subject == all && keys != "" && keys != ">" { // the other keys stay
+				if _, keys := jsclient.SplitSubject(t.Source); subject == all && keys != "" && keys != ">" {
+					// The other keys stay.
 					stored = append(stored, all)
 				}
 			}
@@ -79,8 +81,10 @@ func (st *Stream) CommonPrefix(setting string, subjects []string) (string, error
 	first, _ := jsclient.SplitSubject(subjects[0])
 	for _, subject := range subjects {
 		if first == "" || !strings.HasPrefix(subject, first) {
-			return "", st.Unsupported("find keys", setting, fmt.Sprintf("stores the subjects %q, which are not the keys of one bucket", subjects),
-				fmt.Sprintf("give stream %s subject transforms whose destinations all begin with %q", st.Name, st.OwnPrefix()))
+			return "", st.Unsupported("find keys", setting,
+				fmt.Sprintf("stores the subjects %q, which are not the keys of one bucket", subjects),
+				fmt.Sprintf("give stream %s subject transforms whose destinations all begin with %q", st.Name,
+					st.OwnPrefix()))
 		}
 	}
 	return first, nil
@@ -129,12 +133,14 @@ func (st *Stream) CheckKeyStored(c *jetstream.StreamConfig, key string) error {
 	switch t := c.SubjectTransform; {
 	case c.Mirror != nil:
 		if slices.ContainsFunc(c.Mirror.SubjectTransforms, renamesKeys) {
-			return st.Unsupported("write", "Mirror", "renames the keys of stream "+c.Mirror.Name, "write to the bucket that it mirrors")
+			return st.Unsupported("write", "Mirror", "renames the keys of stream "+c.Mirror.Name,
+				"write to the bucket that it mirrors")
 		}
 	case len(c.Sources) > 0 && !listensTo(c, st.OwnPrefix()+key):
 		return st.Unsupported("write", "Sources", "only copies other streams", "write to a bucket that it copies")
 	case t != nil && overlap(cmp.Or(t.Source, ">"), st.OwnPrefix()+key) && renamesKeys(*t):
-		return st.Unsupported("write", "SubjectTransform", fmt.Sprintf("would store key %q under %s", key, t.Destination), "write the key that the transform gives")
+		return st.Unsupported("write", "SubjectTransform",
+			fmt.Sprintf("would store key %q under %s", key, t.Destination), "write the key that the transform gives")
 	}
 	return nil
 }

@@ -105,7 +105,8 @@ func (w *watch) requestDrainedLocked() {
 		return
 	}
 	body := fmt.Appendf(nil, `{"batch":1,"max_bytes":1,"expires":%d,"idle_heartbeat":1}`, drainedExpires)
-	d.open, d.received = w.stream.API.Conn.PublishRequest(w.nextSubject, w.inbox+drainedReply, body) == nil, w.in.last.received
+	d.open = w.stream.API.Conn.PublishRequest(w.nextSubject, w.inbox+drainedReply, body) == nil
+	d.received = w.in.last.received
 }
 
 // drainedEndedLocked handles the end of a request. After a conflict the next one waits for the message that was ready.

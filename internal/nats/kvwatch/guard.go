@@ -117,7 +117,8 @@ func (w *watch) overrun(ctx context.Context, now *jetstream.StreamInfo) error {
 	}
 	base := w.gapBase()
 	var err error = &kv.ExpiredError{Bucket: w.stream.Bucket, Cursor: kv.CursorAt(base.rev), First: now.State.FirstSeq}
-	if !protocol.LiveGapIsExpiry(w.risk.Possible(), base.rev, now.State.FirstSeq) || w.risk.TooYoung(base.nano, kvstream.Nanos(now.TimeStamp)) {
+	if !protocol.LiveGapIsExpiry(w.risk.Possible(), base.rev, now.State.FirstSeq) ||
+		w.risk.TooYoung(base.nano, kvstream.Nanos(now.TimeStamp)) {
 		err = w.src.checkPinned(ctx, now, kv.CursorAt(base.rev), base.nano)
 	}
 	if w.req.OnGap == kv.GapReported && errors.Is(err, kv.ErrCursorExpired) {
@@ -140,7 +141,9 @@ func (src *Source) gapIsYoung(info *jetstream.StreamInfo, writtenAt, noted int64
 
 // checkPinned returns an *kv.ExpiredError if something after the cursor may have aged out behind a permanent message.
 // Nothing after the cursor was written before writtenAt.
-func (src *Source) checkPinned(ctx context.Context, info *jetstream.StreamInfo, cursor kv.Cursor, writtenAt int64) (err error) {
+func (src *Source) checkPinned(
+	ctx context.Context, info *jetstream.StreamInfo, cursor kv.Cursor, writtenAt int64,
+) (err error) {
 	if info.Config.MaxAge == 0 || !info.Config.AllowMsgTTL {
 		return nil
 	}

@@ -76,7 +76,8 @@ func (src *Source) open(ctx context.Context, req kv.OpenRequest, kind Kind) (_ *
 	if err := src.checkExport(ctx, before); err != nil {
 		return nil, err
 	}
-	ctx, cancel = context.WithTimeout(caller, src.stream.Timeout-time.Since(asked)+jsclient.KeyWalk(before.State.NumSubjects))
+	ctx, cancel = context.WithTimeout(caller,
+		src.stream.Timeout-time.Since(asked)+jsclient.KeyWalk(before.State.NumSubjects))
 	defer cancel()
 	w := src.newWatch(req, before)
 	w.info.Identity, w.gaps.clock = identity, serverClock{kvstream.Nanos(before.TimeStamp), asked}
@@ -86,7 +87,8 @@ func (src *Source) open(ctx context.Context, req kv.OpenRequest, kind Kind) (_ *
 	}
 	config := w.consumerConfig(&before.Config, kind == Keys)
 	state, err := src.stream.API.CreateConsumer(ctx, before, config)
-	if jsclient.Code(err) == jsclient.CodeConsumerLimit && first && req.Abandoned != "" { // that one may have held the last place
+	if jsclient.Code(err) == jsclient.CodeConsumerLimit && first && req.Abandoned != "" {
+		// That one may have held the last place.
 		awaitRemoval()
 		state, err = src.stream.API.CreateConsumer(ctx, before, config)
 	}
@@ -174,7 +176,10 @@ func (w *watch) attach(consumer string) (err error) {
 	nc, heartbeat := w.stream.API.Conn, w.src.cfg.Heartbeat
 	w.consumer, w.info.Consumer = consumer, consumer
 	w.nextSubject = w.stream.API.Prefix + "CONSUMER.MSG.NEXT." + w.stream.Name + "." + consumer
-	w.puller = pullbudget.New(nc, pullbudget.Config{Subject: w.nextSubject, Inbox: w.inbox, Expires: max(jsclient.PullExpires, 3*heartbeat), Heartbeat: heartbeat})
+	w.puller = pullbudget.New(nc, pullbudget.Config{
+		Subject: w.nextSubject, Inbox: w.inbox,
+		Expires: max(jsclient.PullExpires, 3*heartbeat), Heartbeat: heartbeat,
+	})
 	w.background, w.stopBackground = natsperm.Watch(context.Background(), nc, w.inbox+".*", w.nextSubject)
 	context.AfterFunc(w.background, func() { w.lose("pull", context.Cause(w.background)) })
 	w.status = nc.StatusChanged(nats.CONNECTED, nats.CLOSED)
@@ -200,7 +205,8 @@ func (src *Source) checkLog(ctx context.Context, req kv.OpenRequest, info *jetst
 			return info, c.Again, err
 		}
 		if c.Quorum, err = src.quorumAgrees(ctx, info, req); err != nil {
-			return nil, 0, fmt.Errorf("confirm that the bucket was re-created or restored: %w", jsclient.AsBucketError(src.stream.Bucket, err))
+			return nil, 0, fmt.Errorf("confirm that the bucket was re-created or restored: %w",
+				jsclient.AsBucketError(src.stream.Bucket, err))
 		}
 	}
 }
@@ -252,7 +258,8 @@ func (src *Source) checkResume(ctx context.Context, req kv.OpenRequest, info *je
 	switch answer {
 	case protocol.LogReplaced, protocol.LogRewound:
 		changed := &kv.LogChangedError{
-			Bucket: src.stream.Bucket, Replaced: answer == protocol.LogReplaced, Cursor: req.After, Last: info.State.LastSeq, Created: info.Created,
+			Bucket: src.stream.Bucket, Replaced: answer == protocol.LogReplaced, Cursor: req.After,
+			Last: info.State.LastSeq, Created: info.Created,
 		}
 		if req.Known.CreatedUnixNano != 0 {
 			changed.NotedCreated = time.Unix(0, req.Known.CreatedUnixNano)
@@ -262,7 +269,8 @@ func (src *Source) checkResume(ctx context.Context, req kv.OpenRequest, info *je
 	if req.After.IsNone() {
 		return answer, nil
 	}
-	whole := src.ignoresGaps(req, info) || src.resumeIsWhole(req, info.State.FirstSeq, info) || src.gapIsYoung(info, writtenNano(&req), req.Known.AgeLimit)
+	whole := src.ignoresGaps(req, info) || src.resumeIsWhole(req, info.State.FirstSeq, info) ||
+		src.gapIsYoung(info, writtenNano(&req), req.Known.AgeLimit)
 	if _, ok := protocol.ResumeStart(cursor); !ok || !whole {
 		return 0, &kv.ExpiredError{Bucket: src.stream.Bucket, Cursor: req.After, First: info.State.FirstSeq}
 	}
@@ -275,7 +283,8 @@ func (src *Source) ignoresGaps(req kv.OpenRequest, info *jetstream.StreamInfo) b
 
 func (src *Source) resumeIsWhole(req kv.OpenRequest, first uint64, info *jetstream.StreamInfo) bool {
 	return protocol.ReopenIsWhole(protocol.Reopen{
-		Cursor: req.After.Revision(), First: first, Evicts: src.stream.Retention(info).EvictsCurrentValues, Lost: req.Lost.Nanoseconds(),
+		Cursor: req.After.Revision(), First: first, Evicts: src.stream.Retention(info).EvictsCurrentValues,
+		Lost: req.Lost.Nanoseconds(),
 	})
 }
 
@@ -396,8 +405,8 @@ func (w *watch) abandon(ctx context.Context) {
 	_ = w.Close(ctx)
 }
 
-// checkExport returns a jsclient.SingletonError if it can prove one, and otherwise nil. A prefix that looks like a domain's
-// usually is one, so it is checked only after a watch has failed.
+// checkExport returns a jsclient.SingletonError if it can prove one, and otherwise nil. A prefix that looks like a
+// domain's usually is one, so it is checked only after a watch has failed.
 func (src *Source) checkExport(ctx context.Context, info *jetstream.StreamInfo) error {
 	a, known := src.stream.API, &src.stream.API.Reach.Imports
 	mayBeDomain := jsapi.Domain(a.Prefix) != ""

@@ -47,7 +47,8 @@ func (w *watch) pullSnapshotLocked() error {
 	fit := min(w.src.cfg.MaxBytes, w.puller.Share()) / s.size
 	s.open = int(min(uint64(max(fit, 1)), uint64(s.window), s.left))
 	s.window = min(4*s.window, s.maxBatch)
-	body := fmt.Appendf(nil, `{"batch":%d,"expires":%d,"idle_heartbeat":%d}`, s.open, jsclient.PullExpires, snapshotHeartbeat)
+	body := fmt.Appendf(nil, `{"batch":%d,"expires":%d,"idle_heartbeat":%d}`, s.open, jsclient.PullExpires,
+		snapshotHeartbeat)
 	return w.stream.API.Conn.PublishRequest(w.nextSubject, w.inbox+snapshotReply, body)
 }
 

@@ -310,7 +310,8 @@ func (w *watch) Close(ctx context.Context) error {
 
 // startRemoval sends the unconfirmed deletes again, at most once in jsclient.RemoveEvery.
 func (w *watch) startRemoval() {
-	if time.Since(w.removedAt) < jsclient.RemoveEvery || !w.stream.API.Leftovers.Any() || !w.stream.API.Conn.IsConnected() {
+	if time.Since(w.removedAt) < jsclient.RemoveEvery || !w.stream.API.Leftovers.Any() ||
+		!w.stream.API.Conn.IsConnected() {
 		return
 	}
 	w.removedAt = time.Now()

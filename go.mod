@@ -38,6 +38,7 @@ require (
 	golang.org/x/tools v0.52.0
 	google.golang.org/api v0.308.0
 	google.golang.org/protobuf v1.36.12
+	maragu.dev/gomponents v1.4.0
 	pgregory.net/rapid v1.3.0
 )
 

@@ -3,14 +3,13 @@ package server
 import (
 	"cmp"
 	"context"
-	_ "embed"
 	"net/http"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
+	"maragu.dev/gomponents"
 
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/node"
@@ -25,24 +24,18 @@ const (
 	uiReads   = 4 // concurrent
 )
 
-//go:embed ui.html
-var uiTemplate string
-
 // uiRoutes adds the status page. An address in the path is where its list of streams begins.
 func (s *Server) uiRoutes(mux *http.ServeMux) {
-	page := statuspage.New("nova", uiTemplate, map[string]any{
-		"quote": strconv.Quote, "millis": time.UnixMilli,
-		"utc": func(t time.Time) string { return t.UTC().Format(time.DateTime) },
-	})
+	page := func(w http.ResponseWriter, content gomponents.Node) { statuspage.Serve(w, "nova", content) }
 	for path, root := range map[string]string{"/ui/": "./", "/ui/{namespace}/{stream}/": "../../"} {
-		mux.Handle("GET "+path+"{$}", s.ui(root, page.Serve))
-		mux.Handle("GET "+path+"events", s.ui(root, page.ServeEvent))
+		mux.Handle("GET "+path+"{$}", s.ui(root, page))
+		mux.Handle("GET "+path+"events", s.ui(root, statuspage.ServeEvent))
 	}
 }
 
 // ui also accepts a bearer token as the password of basic authentication, which is what a browser can ask for. No other
 // route does, because a browser repeats that password on requests that other sites cause.
-func (s *Server) ui(root string, serve func(http.ResponseWriter, any)) http.HandlerFunc {
+func (s *Server) ui(root string, serve func(http.ResponseWriter, gomponents.Node)) http.HandlerFunc {
 	return func(w http.ResponseWriter, q *http.Request) {
 		header := q.Header
 		if _, token, ok := q.BasicAuth(); ok {
@@ -51,7 +44,7 @@ func (s *Server) ui(root string, serve func(http.ResponseWriter, any)) http.Hand
 		err := s.call(q.Context(), "GET /ui/", header, func(ctx context.Context) error {
 			v := s.view(ctx, nova.Addr{Namespace: q.PathValue("namespace"), Stream: q.PathValue("stream")})
 			v.Root = root
-			serve(w, v)
+			serve(w, v.html())
 			return nil
 		})
 		if nova.As(err, nova.CodeUnauthenticated) != nil {

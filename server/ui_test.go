@@ -88,5 +88,5 @@ func TestUIPagesAndTakesNothingOver(t *testing.T) {
 		t.Errorf("the page took over %d streams", n)
 	}
 	log.Stop()
-	r.shows("/ui/", "", []string{"not ready: NATS is unavailable", "can't be listed"}, "nova create")
+	r.shows("/ui/", "", []string{"not ready: NATS is unavailable", "can&#39;t be listed"}, "nova create")
 }

@@ -3,35 +3,24 @@ package foldhttp
 import (
 	"cmp"
 	"context"
-	_ "embed"
+	"net/http"
 	"slices"
 	"strconv"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/owners"
-	"github.com/typedfold/fold/internal/node/problem"
 	"github.com/typedfold/fold/internal/sys/statuspage"
 	runtime "github.com/typedfold/fold/runtime"
 )
 
-//go:embed page.html
-var pageBody string
-
 // rejectedOnPage is how many of a fold's rejected keys the page lists.
 const rejectedOnPage = 10
 
-func newPage() *statuspage.Page {
-	return statuspage.New("fold status", pageBody, map[string]any{
-		"age":        func(t time.Time) string { return duration(time.Since(t)) },
-		"clock":      func(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 UTC") },
-		"key":        visible,
-		"outcome":    outcome,
-		"seconds":    wholeSeconds,
-		"election":   problem.Election,
-		"label":      owners.ElectionLabel,
-		"sessions":   problem.Sessions,
-		"reconciler": problem.Reconciler,
-	})
+func (v view) servePage(w http.ResponseWriter, r *http.Request) {
+	statuspage.Serve(w, "fold status", v.pageData(r.Context()).html())
+}
+
+func (v view) servePageEvent(w http.ResponseWriter, r *http.Request) {
+	statuspage.ServeEvent(w, v.pageData(r.Context()).html())
 }
 
 type pageData struct {
@@ -71,6 +60,10 @@ func (v view) pageData(ctx context.Context) pageData {
 	slices.SortStableFunc(d.Cards, func(a, b card) int { return cmp.Compare(slices.Index(tones, a.Tone), slices.Index(tones, b.Tone)) })
 	return d
 }
+
+func age(t time.Time) string { return duration(time.Since(t)) }
+
+func clock(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 UTC") }
 
 func duration(d time.Duration) string {
 	if d < time.Second {

@@ -22,7 +22,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/typedfold/fold/internal/fold/condition"
-	"github.com/typedfold/fold/internal/sys/statuspage"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/foldprom"
 )
@@ -56,7 +55,6 @@ type Server struct {
 	o       Options
 	folds   *foldprom.Collector
 	metrics http.Handler
-	page    *statuspage.Page
 	public  http.Handler
 
 	mu      sync.Mutex
@@ -73,7 +71,7 @@ func New(o Options, folds ...*runtime.Fold) *Server {
 	if o.Ready == nil {
 		o.Ready = runtime.Status.Ready
 	}
-	s := &Server{o: o, folds: foldprom.New(), page: newPage(), sockets: map[*runtime.Fold]*socket{}, disks: map[*runtime.Fold]context.CancelFunc{}}
+	s := &Server{o: o, folds: foldprom.New(), sockets: map[*runtime.Fold]*socket{}, disks: map[*runtime.Fold]context.CancelFunc{}}
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(s.folds)
 	var all prometheus.Gatherer = registry
@@ -134,8 +132,8 @@ func (v view) targets() []foldprom.Target {
 func (v view) routes() *http.ServeMux {
 	mux := http.NewServeMux()
 	for path, h := range map[string]http.HandlerFunc{
-		"/{$}":      func(w http.ResponseWriter, r *http.Request) { v.page.Serve(w, v.pageData(r.Context())) },
-		"/events":   func(w http.ResponseWriter, r *http.Request) { v.page.ServeEvent(w, v.pageData(r.Context())) },
+		"/{$}":      v.servePage,
+		"/events":   v.servePageEvent,
 		"/livez":    v.serveLive,
 		"/readyz":   v.serveReady,
 		"/statusz":  func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, v.report(v.targets())) },

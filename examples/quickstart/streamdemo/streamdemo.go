@@ -4,7 +4,10 @@ package streamdemo
 import (
 	"context"
 	"html/template"
+	"io"
 	"net/http"
+
+	"maragu.dev/gomponents"
 
 	"github.com/typedfold/fold/internal/sys/statuspage"
 	"github.com/typedfold/fold/internal/testkit/novatest"
@@ -19,12 +22,22 @@ func Start(ctx context.Context) (url string, stop func() error, err error) {
 // Page serves a page at / that refreshes itself from /events. body is an html/template for the result of data.
 // Besides funcs it can call count, which is [Count].
 func Page(title, body string, funcs template.FuncMap, data func(context.Context) any) *http.ServeMux {
-	page, mux := statuspage.New(title, body, funcs), http.NewServeMux()
+	formats := template.FuncMap{"bytes": statuspage.Bytes, "count": Count}
+	parsed, err := template.New(title).Funcs(formats).Funcs(funcs).Parse(body)
+	content := func(r *http.Request) gomponents.NodeFunc {
+		return func(w io.Writer) error {
+			if err != nil {
+				return err
+			}
+			return parsed.Execute(w, data(r.Context()))
+		}
+	}
+	mux := http.NewServeMux()
 	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, r *http.Request) {
-		page.Serve(w, data(r.Context()))
+		statuspage.Serve(w, title, content(r))
 	})
 	mux.HandleFunc("GET /events", func(w http.ResponseWriter, r *http.Request) {
-		page.ServeEvent(w, data(r.Context()))
+		statuspage.ServeEvent(w, content(r))
 	})
 	return mux
 }

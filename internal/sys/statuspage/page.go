@@ -1,5 +1,9 @@
 // Package statuspage renders a status page as one HTML file. The page works without JavaScript, and with it refreshes
 // itself from the relative URL "events".
+//
+// Pages are written with gomponents, not html/template. A template can call any method by name, so the linker would
+// keep every exported method of the user's program. gomponents escapes text and attributes, but does not check a URL's
+// scheme, so no link may begin with a user's text.
 package statuspage
 
 import (
@@ -7,12 +11,13 @@ import (
 	_ "embed"
 	"encoding/base64"
 	"fmt"
-	"html/template"
 	"io"
 	"net/http"
 	"strconv"
 	"strings"
-	"sync"
+
+	g "maragu.dev/gomponents"
+	h "maragu.dev/gomponents/html"
 )
 
 // CSS is the style sheet.
@@ -23,59 +28,37 @@ var CSS string
 //go:embed page.js
 var script string
 
-const frame = `<!doctype html>
-<html lang="en">
-<head>
-<meta charset="utf-8">
-<meta name="viewport" content="width=device-width, initial-scale=1">
-<title>%s</title>
-<link rel="icon" href="data:,">
-<style>%s</style>
-</head>
-<body>
-<p id="stale" role="alert" hidden>The process does not answer. This page is out of date.</p>
-<main>%s</main>
-<script>%s</script>
-</body>
-</html>
-`
-
-// Page is safe for concurrent use.
-type Page struct {
-	title string
-	body  func() (*template.Template, error)
-}
-
-// New returns a page whose content is the html/template body. Besides funcs, that can call bytes and count.
-func New(title, body string, funcs template.FuncMap) *Page {
-	return &Page{title: title, body: sync.OnceValues(func() (*template.Template, error) {
-		return template.New(title).Funcs(template.FuncMap{"bytes": Bytes, "count": Count}).Funcs(funcs).Parse(body)
-	})}
-}
-
 // Serve writes the whole page.
-func (p *Page) Serve(w http.ResponseWriter, data any) {
-	if body, ok := p.render(w, data, "text/html; charset=utf-8"); ok {
+func Serve(w http.ResponseWriter, title string, content g.Node) {
+	page := h.Doctype(h.HTML(h.Lang("en"),
+		h.Head(
+			h.Meta(h.Charset("utf-8")),
+			h.Meta(h.Name("viewport"), h.Content("width=device-width, initial-scale=1")),
+			h.TitleEl(g.Text(title)),
+			h.Link(h.Rel("icon"), h.Href("data:,")),
+			h.StyleEl(g.Raw(CSS))),
+		h.Body(
+			h.P(h.ID("stale"), h.Role("alert"), g.Attr("hidden"),
+				g.Text("The process does not answer. This page is out of date.")),
+			h.Main(content),
+			h.Script(g.Raw(script)))))
+	if body, ok := render(w, page, "text/html; charset=utf-8"); ok {
 		w.Header().Set("Content-Security-Policy", "default-src 'none'; base-uri 'none'; connect-src 'self'; img-src data:; style-src "+hash(CSS)+"; script-src "+hash(script))
-		_, _ = fmt.Fprintf(w, frame, template.HTMLEscapeString(p.title), CSS, body, script)
+		_, _ = io.WriteString(w, body+"\n")
 	}
 }
 
 // ServeEvent writes the content as one server-sent event, after which the browser reconnects. A stream that stayed open
 // would hold up http.Server.Shutdown.
-func (p *Page) ServeEvent(w http.ResponseWriter, data any) {
-	if body, ok := p.render(w, data, "text/event-stream"); ok {
+func ServeEvent(w http.ResponseWriter, content g.Node) {
+	if body, ok := render(w, content, "text/event-stream"); ok {
 		_, _ = io.WriteString(w, "retry: 2000\ndata: "+strings.NewReplacer("\n", "\ndata: ", "\r", "&#13;").Replace(body)+"\n\n")
 	}
 }
 
-func (p *Page) render(w http.ResponseWriter, data any, contentType string) (string, bool) {
+func render(w http.ResponseWriter, content g.Node, contentType string) (string, bool) {
 	var b strings.Builder
-	t, err := p.body()
-	if err == nil {
-		err = t.Execute(&b, data)
-	}
-	if err != nil {
+	if err := content.Render(&b); err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return "", false
 	}

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -11,6 +12,8 @@ import (
 	flagsv1 "github.com/typedfold/fold/examples/flags/internal/gen/flags/v1"
 	"github.com/typedfold/fold/examples/flags/internal/gen/flags/v1/flagsv1fold"
 	"github.com/typedfold/fold/foldtest"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
 
 const (
@@ -39,4 +42,24 @@ func TestOnlyAMissingRowGivesTheDefault(t *testing.T) {
 	check(ctx, "once it is turned off", "checkout", off)
 	hangUp()
 	check(ctx, "after the client has hung up", "checkout", off)
+}
+
+func TestANewPodWaitsWhileAFlagIsRejected(t *testing.T) {
+	bucket := kvtest.NewLog(kvtest.Options{Bucket: "flags"})
+	db := foldtest.Open(t, flagsv1fold.Flags, fold.Resident(flagsv1fold.FlagDesc), func(c *fold.Config) {
+		c.Buckets = func(string, fold.BucketConfig, bool) (kv.Bucket, error) { return bucket, nil }
+	})
+	if _, err := bucket.Put(t.Context(), "flag.checkout", []byte{0xff}, kv.PutOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	for _, name := range []string{"search", "checkout"} {
+		if _, err := db.Tables.Flag.Put(t.Context(), &flagsv1.Flag{Name: name}); err != nil {
+			t.Fatal(err)
+		}
+		if got, want := awaitFlags(ended, db, io.Discard) == nil, name == "checkout"; got != want {
+			t.Errorf("after a valid %s, starting is %v, want %v", name, got, want)
+		}
+	}
 }

@@ -63,26 +63,32 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 	defer db.Close() // leaves the fleet
 
 	if loaded := db.Status().EmptySince.IsZero(); loaded {
-		if err := awaitFirstFlag(ctx, db, out); err != nil {
+		if err := awaitFlags(ctx, db, out); err != nil {
 			return err
 		}
 	}
 	return serve(ctx, db, *listen, *admin, out)
 }
 
-// awaitFirstFlag waits while the table is empty. If the bucket was re-created, the old pods have the only flags.
-func awaitFirstFlag(ctx context.Context, db *database, out io.Writer) error {
-	for first := true; ; first = false {
-		for range db.Tables.Flag.PeekAll(flagsv1fold.FlagAll()) {
-			return nil
+// awaitFlags waits while the table is empty or a flag is rejected. The old pods then have values that this one lacks.
+func awaitFlags(ctx context.Context, db *database, out io.Writer) error {
+	for printed := ""; ; {
+		why := "the bucket has no flags; waiting for the first one"
+		if db.Status().RejectedKeys > 0 {
+			why = "the bucket has an invalid flag; waiting until it is corrected or deleted"
+		} else {
+			for range db.Tables.Flag.PeekAll(flagsv1fold.FlagAll()) {
+				return nil
+			}
 		}
-		if first {
-			fmt.Fprintln(out, "the bucket has no flags; waiting for the first one")
+		if why != printed {
+			fmt.Fprintln(out, why)
+			printed = why
 		}
 		select {
 		case <-time.After(time.Second):
 		case <-ctx.Done():
-			return fmt.Errorf("wait for the first flag: %w", ctx.Err())
+			return fmt.Errorf("wait for the flags: %w", ctx.Err())
 		}
 	}
 }

@@ -64,6 +64,8 @@ func (f *Follower) isRefilled(info kv.LogInfo) bool {
 	found, listed, err := f.findLastingRow(log)
 	if err == nil {
 		s.searched, s.found = end, found
+	} else if f.ctx.Err() == nil {
+		f.cfg.Logger.Warn("fold: can't look for rows in the new bucket; retrying", "err", err)
 	}
 	if !found {
 		s.next = time.Now().Add(pace.Jitter(pace.Listings(f.waitingNodes(), listed)))

@@ -107,6 +107,9 @@ func (f *Follower) clearRefusal() { f.draft.Err, f.repairs.refusals = nil, 0 }
 func (f *Follower) openUnlessPermitted(req kv.OpenRequest, adopted bool) (kv.Watch, error) {
 	ctx := bucket.OnEarlyPull(f.ctx, f.expectBacklog)
 	w, err := creatingBucket(f, func() (kv.Watch, error) { return f.cfg.Watcher.Open(ctx, req) })
+	if err != nil {
+		f.backlogDue.Store(nil)
+	}
 	if err != nil || adopted || req.After.IsNone() || !f.permit().Applies(req.After, req.Known, w.Info()) {
 		return w, err
 	}

@@ -21,6 +21,7 @@ import (
 
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/foldtest"
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/fold/start"
 	"github.com/typedfold/fold/internal/testkit"
 	naturalv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1"
@@ -297,4 +298,22 @@ func (w vanishingWatch) Next(ctx context.Context, into kv.Delivery, _, maxBytes 
 		return into, kv.ErrWatchLost
 	}
 	return w.Watch.Next(ctx, into, 1, maxBytes)
+}
+
+// dyingLog loses its server each time after a watch has asked for the rows.
+type dyingLog struct{ *kvtest.Log }
+
+func (dyingLog) Open(ctx context.Context, _ kv.OpenRequest) (kv.Watch, error) {
+	bucket.ReportEarlyPull(ctx)
+	return nil, kv.ErrWatchLost
+}
+
+func TestANodeStartsEmptyIfNATSGoesAwayBeforeTheFirstRow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		log := dyingLog{kvtest.NewLog(kvtest.Options{Bucket: "test"})}
+		db := foldtest.Open(t, naturalv1fold.Test, fold.AllowEmptyStart(), onBucket(log))
+		if db.Status().EmptySince.IsZero() {
+			t.Error("EmptySince is zero, want the time of the start")
+		}
+	})
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// An export has a copy of each file of the store.
+// An export is the only file that such a node writes.
 func TestANodeInMemoryErasesAPurgedSecret(t *testing.T) {
 	a, ctx := newSecret(t), testkit.Context(t)
 	db := a.open(withSecret, false, "", node.InMemory(), func(c *node.Config) { c.Repair.Source = nil })

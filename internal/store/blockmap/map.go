@@ -21,6 +21,8 @@ const (
 	compressFrom = 512 << 10
 	// compressedPercent is the most that may be left of a block for it to be kept compressed.
 	compressedPercent = 60
+	// From largeFrom on, a small saving is many megabytes, so largePercent applies instead.
+	largeFrom, largePercent = 32 << 20, 88
 	// retryBytes is how much of a block that did not compress must change before the next attempt.
 	retryBytes = blockBytes / 2
 	// rewriteChanges bounds the changes that one rewrite takes, and so the writer's buffers.
@@ -59,7 +61,7 @@ func (m *Map) publish(pending changes, c kv.Cursor) {
 // Clear drops all entries, and keeps the cursor.
 func (m *Map) Clear() {
 	m.blocks.Clear()
-	m.memory = 0
+	m.memory, m.old, m.neighbour, m.encoded, m.packed = 0, decoder{}, decoder{}, nil, nil
 	m.publish(changes{}, m.View().cursor)
 }
 
@@ -152,7 +154,11 @@ func (m *Map) add(entries []entry, compress bool, changed int) {
 	b := block{first: bytes.Clone(entries[0].key), data: m.encoded, changed: int32(changed)}
 	if compress && m.memory+len(b.data) >= compressFrom {
 		m.packed, b.changed = snappy.Encode(m.packed[:cap(m.packed)], b.data), 0
-		if len(m.packed) <= len(b.data)/100*compressedPercent {
+		percent := compressedPercent
+		if m.memory >= largeFrom {
+			percent = largePercent
+		}
+		if len(m.packed) <= len(b.data)/100*percent {
 			b.data, b.compressed = m.packed, true
 		}
 	}

@@ -19,8 +19,8 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// A store in memory keeps its entries in a blockmap.Map, and uses Pebble only to write an export. It has no replaced
-// values, so it has nothing to erase.
+// A store in memory keeps its entries in a blockmap.Map, and uses Pebble only to write an export. That has no replaced
+// values, so there is nothing to erase. The heap may hold them for a while.
 
 func openInMemory(o Options) *Store {
 	o.FS = vfs.NewMem() // for the marks

@@ -45,7 +45,8 @@ func defaultReconnectPause(o *nats.Options) error {
 	o.ReconnectWait = nats.DefaultReconnectWait
 	ownJitter := o.ReconnectJitter != nats.DefaultReconnectJitter ||
 		o.ReconnectJitterTLS != nats.DefaultReconnectJitterTLS
-	if o.CustomReconnectDelayCB == nil && !ownJitter {
+	neverGivesUp := o.MaxReconnect < 0 // short pauses would use up a limit sooner
+	if o.CustomReconnectDelayCB == nil && !ownJitter && neverGivesUp {
 		o.CustomReconnectDelayCB = func(round int) time.Duration {
 			return backoff.Shorten(backoff.Double(100*time.Millisecond, round-1, nats.DefaultReconnectWait))
 		}

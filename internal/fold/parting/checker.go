@@ -196,8 +196,9 @@ func (c *checker) hasOtherMessage(ctx context.Context, pauses []pause, received 
 	return false
 }
 
-// hasLaterMessage is the routine check, and also settles the pauses whose last message is gone. It reports whether the
-// origin has a message that was written after a pause, at a revision before it. The mirror has skipped that message.
+// hasLaterMessage replaces a long comparison for a wait. It reports whether the origin has a message that was written
+// after a pause, at a revision before it, which the mirror has therefore skipped. Unlike hasOtherMessage, it also
+// settles the pauses whose last message is gone.
 func (c *checker) hasLaterMessage(ctx context.Context, pauses []pause) bool {
 	all, err := c.pair.lastAtOrigin(ctx, 1, revisionsBefore(pauses)...)
 	if err != nil {

@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 // buildFold compiles the fold command, unless one was given. The working directory must be within the module.
@@ -33,7 +35,7 @@ func (w *world) fold(ctx context.Context, user string, args ...string) ([]byte, 
 		cmd.Env = append(cmd.Env, "NATS_PASSWORD="+w.password)
 	}
 	var stderr bytes.Buffer
-	cmd.Stderr, cmd.SysProcAttr = &stderr, dieWithParent()
+	cmd.Stderr, cmd.SysProcAttr = &stderr, natstest.DieWithParent()
 	out, err := cmd.Output()
 	if err != nil {
 		err = fmt.Errorf("fold %s: %w: %s", strings.Join(args, " "), err, bytes.TrimSpace(append(out, stderr.Bytes()...)))

@@ -107,7 +107,7 @@ func (w *world) startToCrash(ctx context.Context, n *node) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	select {
-	case <-n.process.exited:
+	case <-n.process.Exited():
 	case <-ctx.Done():
 		return fmt.Errorf("wait for %s to crash: %w", n.process.name, ctx.Err())
 	}
@@ -175,7 +175,7 @@ func overlapWithoutNATS(ctx context.Context, w *world, c choice) error {
 	w.logf("start a second process of %s while NATS is silent, and stop the first", n.name())
 	return w.withoutNATS(ctx, n, natstest.Refusing, func() error {
 		old := n.process
-		defer old.kill()
+		defer old.Kill()
 		var last record.View
 		if err := n.awaitView(ctx, "report the outage", func(v record.View) bool { last = v; return !v.WatchUp }); err != nil {
 			return err

@@ -64,9 +64,8 @@ func (w *world) runTrial(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	<-p.exited
-	if p.err != nil {
-		return fmt.Errorf("%s has failed (%w); see %s", id, p.err, w.logOf(id))
+	if err := p.Wait(); err != nil {
+		return fmt.Errorf("%s has failed (%w); see %s", id, err, w.logOf(id))
 	}
 	return nil
 }

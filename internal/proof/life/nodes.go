@@ -92,7 +92,7 @@ func diskName(disk int) string { return strings.Repeat("z", disk/26) + string(ru
 
 func (n *node) kill() {
 	n.addr.Store(nil)
-	n.process.kill()
+	n.process.Kill()
 }
 
 func (n *node) stop(ctx context.Context) error {

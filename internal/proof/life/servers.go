@@ -58,7 +58,7 @@ func hostPort(urls []string) string {
 
 func (s *server) kill() {
 	s.setPorts(ports{})
-	s.process.kill()
+	s.process.Kill()
 }
 
 func (s *server) stop(ctx context.Context) error {

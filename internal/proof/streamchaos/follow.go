@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/client"
+	"github.com/typedfold/fold/internal/sys/backoff"
 )
 
 // readers follow the streams and read random ranges of them.
@@ -60,7 +61,7 @@ func (r *readers) follow(ctx context.Context, stream int) {
 			if err != nil {
 				if until.Err() == nil {
 					r.failed(err)
-					sleep(ctx, 50*time.Millisecond)
+					_ = backoff.Sleep(ctx, 50*time.Millisecond)
 				}
 				break
 			}
@@ -98,7 +99,8 @@ func (r *readers) reached(stream int) uint64 {
 // peek reads a few records at any place, or before the tail, now and then.
 func (r *readers) peek(ctx context.Context, stream int) {
 	rng := rand.New(rand.NewPCG(r.l.seed, 1000+uint64(stream)))
-	for sleep(ctx, time.Duration(rng.Int64N(int64(100*time.Millisecond)))) && r.peeks.Add(1) < maxPeeks {
+	gap := func() time.Duration { return time.Duration(rng.Int64N(int64(100 * time.Millisecond))) }
+	for backoff.Sleep(ctx, gap()) == nil && r.peeks.Add(1) < maxPeeks {
 		o := client.ReadOptions{SeqNum: rng.Uint64N(r.reached(stream) + 1), Limit: 1 + rng.Uint64N(30), Clamp: true}
 		if rng.IntN(2) == 0 {
 			o.TailOffset = new(uint64(1 + rng.Uint64N(30)))

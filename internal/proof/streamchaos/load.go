@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/client"
+	"github.com/typedfold/fold/internal/sys/backoff"
 )
 
 // profile is what one writer does. Shares are of 100.
@@ -66,7 +67,7 @@ type load struct {
 func newLoad(w *world, seed uint64, since func() time.Duration) *load {
 	l := &load{seed: seed, since: since, calls: map[string]int{}, succeeded: map[int]time.Duration{}}
 	for i, p := range w.fronts {
-		l.fronts[i] = "http://" + p.addr()
+		l.fronts[i] = "http://" + p.Addr()
 	}
 	return l
 }
@@ -163,7 +164,7 @@ func (l *load) waitLive(ctx context.Context) error {
 		if len(waiting) == 0 {
 			return nil
 		}
-		if !sleep(ctx, 20*time.Millisecond) {
+		if backoff.Sleep(ctx, 20*time.Millisecond) != nil {
 			return fmt.Errorf("no append succeeded for %v on %s", l.since()-now, strings.Join(waiting, ", "))
 		}
 	}

@@ -12,6 +12,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 // Kind is a kind of fault.
@@ -43,7 +45,7 @@ const (
 // Kinds returns the faults that this platform supports.
 func Kinds() []Kind {
 	all := []Kind{KillNATS, KillAllNATS, KillNova, StepDown, StepDownMeta, Cut, Isolate, Stall, Split}
-	if canPause {
+	if natstest.CanPause {
 		all = append(all, PauseNATS, PauseNova)
 	}
 	return all

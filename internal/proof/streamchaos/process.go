@@ -1,18 +1,19 @@
 package streamchaos
 
 import (
-	"bufio"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
+
+	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 // process is a child that is killed and started again under one name. It is safe for concurrent use.
@@ -26,15 +27,7 @@ type process struct {
 	ended func(error)
 
 	mu  sync.Mutex
-	run *running // nil while there is none
-}
-
-// running is one run of a process.
-type running struct {
-	cmd    *exec.Cmd
-	stdin  io.Closer
-	gone   chan struct{} // closed when it has been waited for
-	killed bool          // by its process; under mu
+	run *natstest.Child // the latest that became ready, or nil
 }
 
 // start starts the child if there is none, and waits until it is ready. What ends before it is ready is started again, as
@@ -60,117 +53,88 @@ func (p *process) tryStart(ctx context.Context) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.run != nil {
-		return nil
+		select {
+		case <-p.run.Exited():
+		default:
+			return nil
+		}
 	}
-	cmd, stdin, out, err := p.command()
+	out := &readyLine{addr: make(chan string, 1)}
+	child, err := p.spawn(out)
 	if err != nil {
 		return fmt.Errorf("%s: %w: %w", p.name, errNoStart, err)
 	}
-	r := &running{cmd: cmd, stdin: stdin, gone: make(chan struct{})}
-	ready := make(chan string, 1)
-	go func() {
-		lines := bufio.NewScanner(out)
-		for lines.Scan() {
-			if at, ok := strings.CutPrefix(lines.Text(), readyWord+" "); ok {
-				ready <- at
-			}
-		}
-		close(ready)
-		err := cmd.Wait()
-		close(r.gone)
-		p.over(r, err)
-	}()
 	limited, cancel := context.WithTimeout(ctx, startLimit)
 	defer cancel()
 	select {
-	case at, ok := <-ready:
-		if !ok {
-			<-r.gone
-			return fmt.Errorf("%s: it ended: %s", p.name, tailOf(p.log))
-		}
-		p.run = r
-		p.at(at)
+	case addr := <-out.addr:
+		p.run = child
+		p.at(addr)
 		return nil
+	case <-child.Exited():
+		return fmt.Errorf("%s: it ended: %s", p.name, tailOf(p.log))
 	case <-limited.Done():
-		_ = cmd.Process.Kill()
-		<-r.gone
+		child.Kill()
 		return fmt.Errorf("%s: not ready: %w", p.name, limited.Err())
 	}
 }
 
-// command prepares this program to run as a child.
-func (p *process) command() (cmd *exec.Cmd, stdin io.Closer, out io.Reader, err error) {
-	r, err := p.role()
-	if err != nil {
-		return nil, nil, nil, err
+// readyLine is a child's stdout. The child prints only its address there, in one write.
+type readyLine struct {
+	addr chan string
+	seen bool
+}
+
+func (r *readyLine) Write(line []byte) (int, error) {
+	if addr, ok := strings.CutPrefix(string(line), readyWord); ok && !r.seen {
+		r.seen = true
+		r.addr <- strings.TrimSpace(addr)
 	}
-	env, err := json.Marshal(r)
-	if err != nil {
-		return nil, nil, nil, err
-	}
+	return len(line), nil
+}
+
+// spawn runs this program as a child.
+func (p *process) spawn(out *readyLine) (*natstest.Child, error) {
+	r, roleErr := p.role()
+	env, envErr := json.Marshal(r)
 	self, err := os.Executable()
-	if err != nil {
-		return nil, nil, nil, err
+	if err := errors.Join(roleErr, envErr, err); err != nil {
+		return nil, err
 	}
 	log, err := os.OpenFile(p.log, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
 	if err != nil {
-		return nil, nil, nil, err
+		return nil, err
 	}
 	defer func() { _ = log.Close() }() // the child has its own
-	cmd = exec.Command(self)
+	cmd := exec.Command(self)
 	cmd.Env = append(os.Environ(), childEnv+"="+string(env))
-	cmd.Stderr = log
-	in, err := cmd.StdinPipe()
-	if err != nil {
-		return nil, nil, nil, err
+	cmd.Stdout, cmd.Stderr = out, log
+	if _, err := cmd.StdinPipe(); err != nil { // the child ends when this process closes it by exiting
+		return nil, err
 	}
-	if out, err = cmd.StdoutPipe(); err != nil {
-		return nil, nil, nil, err
-	}
-	return cmd, in, out, cmd.Start()
-}
-
-// over records the child's exit.
-func (p *process) over(r *running, err error) {
-	p.mu.Lock()
-	own := p.run == r && !r.killed
-	if p.run == r {
-		p.run = nil
-	}
-	p.mu.Unlock()
-	_ = r.stdin.Close()
-	if own {
-		p.ended(fmt.Errorf("%s ended by itself: %w: %s", p.name, err, tailOf(p.log)))
-	}
+	return natstest.StartChild(cmd, func(state *os.ProcessState) {
+		if out.seen {
+			p.ended(fmt.Errorf("%s ended by itself: %v: %s", p.name, state, tailOf(p.log)))
+		}
+	})
 }
 
 // kill ends the child as kill -9 does, and waits until it is gone. Without one it does nothing.
 func (p *process) kill() {
-	p.mu.Lock()
-	r := p.run
-	if r != nil {
-		r.killed = true
-		_ = r.cmd.Process.Kill() // it may be gone already
-	}
-	p.mu.Unlock()
-	if r != nil {
-		<-r.gone
-	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.run == r {
-		p.run = nil
-	}
+	p.signal(func(c *natstest.Child) error { c.Kill(); return nil })
 }
 
 // signal does something to the child, if there is one.
-func (p *process) signal(f func(*os.Process) error) {
+func (p *process) signal(f func(*natstest.Child) error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.run != nil {
-		_ = f(p.run.cmd.Process) // it may be gone
+		_ = f(p.run) // it may be gone
 	}
 }
+
+// dump has a child write where its goroutines are, and end.
+func dump(c *natstest.Child) error { return c.Signal(syscall.SIGQUIT) }
 
 // tailOf returns the end of a file, for an error message.
 func tailOf(file string) string {

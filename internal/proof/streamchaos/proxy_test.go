@@ -29,7 +29,7 @@ func newFar(t *testing.T, change ...swap) *far {
 	if f.p, err = newProxy(change...); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(f.p.close)
+	t.Cleanup(f.p.Close)
 	f.p.point(l.Addr().String())
 	go func() {
 		for {
@@ -55,7 +55,7 @@ func newFar(t *testing.T, change ...swap) *far {
 
 func (f *far) dial() (net.Conn, *bufio.Reader) {
 	f.t.Helper()
-	c, err := net.Dial("tcp", f.p.addr())
+	c, err := net.Dial("tcp", f.p.Addr())
 	if err != nil {
 		f.t.Fatal(err)
 	}
@@ -93,10 +93,9 @@ func TestHeldBytesComeLater(t *testing.T) {
 	f.send(c, "a\n")
 	f.heard("a\n")
 	f.answers(r, "a\n")
-	f.p.hold(up)
-	f.p.hold(up)
+	releaseFirst, releaseSecond := f.p.HoldUploads(), f.p.HoldUploads()
 	f.send(c, "b\n")
-	f.p.release(up) // another one holds it still
+	releaseFirst() // another one holds it still
 	other, _ := f.dial()
 	f.send(other, "c\n")
 	select {
@@ -106,7 +105,7 @@ func TestHeldBytesComeLater(t *testing.T) {
 	}
 	_ = c.Close() // what it has sent comes all the same
 	_ = other.Close()
-	f.p.release(up)
+	releaseSecond()
 	got := []string{testkit.Receive(t, "the first line", f.got), testkit.Receive(t, "the second line", f.got)}
 	if all := strings.Join(got, ""); all != "b\nc\n" && all != "c\nb\n" {
 		t.Errorf("%q came late", got)
@@ -116,14 +115,14 @@ func TestHeldBytesComeLater(t *testing.T) {
 func TestHeldAnswersAreLostWithTheConnection(t *testing.T) {
 	f := newFar(t)
 	c, r := f.dial()
-	f.p.hold(down)
+	release := f.p.HoldDownloads()
 	f.send(c, "a\n")
 	f.heard("a\n")
 	f.p.cut()
 	if got, err := r.ReadString('\n'); err == nil {
 		t.Errorf("%q came through", got)
 	}
-	f.p.release(down)
+	release()
 	f.p.refuse()
 	_, refused := f.dial()
 	if _, err := refused.ReadString('\n'); err == nil {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/client"
+	"github.com/typedfold/fold/internal/sys/backoff"
 )
 
 // Run starts the processes, injects faults under load, and checks the result. An error means that the run could not finish,
@@ -172,7 +173,7 @@ func (c *chaos) caughtUp(ctx context.Context) error {
 			return err
 		}
 		for c.r.reached(i) < c.tails[i] {
-			if !sleep(ctx, 10*time.Millisecond) {
+			if backoff.Sleep(ctx, 10*time.Millisecond) != nil {
 				return fmt.Errorf("a follower of %s is at %d, and the tail at %d", k.name, c.r.reached(i), c.tails[i])
 			}
 		}
@@ -182,7 +183,7 @@ func (c *chaos) caughtUp(ctx context.Context) error {
 
 // logProgress reports progress until ctx is done.
 func (c *chaos) logProgress(ctx context.Context) {
-	for c.o.Progress != nil && sleep(ctx, c.o.Every) {
+	for c.o.Progress != nil && backoff.Sleep(ctx, c.o.Every) == nil {
 		n, last := c.s.count()
 		c.o.Progress(Progress{Since: c.since(), Calls: c.l.progress(), Faults: n, Last: last})
 	}

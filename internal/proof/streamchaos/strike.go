@@ -7,6 +7,9 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
+
+	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 // struck is a fault that was done, from one time to another since the run began.
@@ -32,7 +35,7 @@ func (s *striker) run(ctx context.Context, plan []fault) {
 	defer wg.Wait()
 	began := s.since()
 	for _, f := range plan {
-		if !sleep(ctx, f.At-(s.since()-began)) {
+		if backoff.Sleep(ctx, f.At-(s.since()-began)) != nil {
 			return
 		}
 		wg.Go(func() {
@@ -59,18 +62,6 @@ func (s *striker) count() (n int, last string) {
 	return len(s.done), s.last
 }
 
-// sleep returns false if ctx is done first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}
-
 // strike does one fault, to its end.
 func (s *striker) strike(ctx context.Context, f fault) {
 	w := s.w
@@ -94,14 +85,14 @@ func (s *striker) strike(ctx context.Context, f fault) {
 		if f.Kind == PauseNova {
 			p = w.nova[n]
 		}
-		p.signal(pause)
-		sleep(ctx, f.Hold)
-		p.signal(resume)
+		p.signal((*natstest.Child).Pause)
+		_ = backoff.Sleep(ctx, f.Hold)
+		p.signal((*natstest.Child).Resume)
 	case Split:
 		for _, p := range w.between(n) {
 			defer stall(p, fault{Up: true, Down: true, Breaks: f.Breaks})()
 		}
-		sleep(ctx, f.Hold)
+		_ = backoff.Sleep(ctx, f.Hold)
 	default:
 		for _, p := range s.proxies(f) {
 			switch f.Kind {
@@ -115,7 +106,7 @@ func (s *striker) strike(ctx context.Context, f fault) {
 				p.cut()
 			}
 		}
-		sleep(ctx, f.Hold)
+		_ = backoff.Sleep(ctx, f.Hold)
 	}
 }
 
@@ -129,22 +120,19 @@ func (s *striker) proxies(f fault) []*proxy {
 
 // stall holds a proxy's bytes back; the result ends that.
 func stall(p *proxy, f fault) (end func()) {
-	var held []direction
+	var releases []func()
 	if f.Up {
-		held = append(held, up)
+		releases = append(releases, p.HoldUploads())
 	}
 	if f.Down {
-		held = append(held, down)
-	}
-	for _, d := range held {
-		p.hold(d)
+		releases = append(releases, p.HoldDownloads())
 	}
 	return func() {
 		if f.Breaks {
 			p.cut()
 		}
-		for _, d := range held {
-			p.release(d)
+		for _, release := range releases {
+			release()
 		}
 	}
 }
@@ -156,7 +144,7 @@ func again(ctx context.Context, hold time.Duration, all ...*process) {
 		wg.Go(p.kill)
 	}
 	wg.Wait()
-	sleep(ctx, hold)
+	_ = backoff.Sleep(ctx, hold)
 	for _, p := range all {
 		wg.Go(func() { _ = p.start(ctx) }) // heal says so if it does not start at all
 	}

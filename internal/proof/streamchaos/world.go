@@ -137,7 +137,7 @@ func (w *world) natsRole(i int) (role, error) {
 	var routes []string
 	for j := range size {
 		if j != i {
-			routes = append(routes, "nats://"+w.routes[i][j].addr())
+			routes = append(routes, "nats://"+w.routes[i][j].Addr())
 			w.routes[j][i].point(fmt.Sprintf("127.0.0.1:%d", w.ports[i]))
 		}
 	}
@@ -154,7 +154,7 @@ accounts {
 }
 system_account: SYS
 no_auth_user: nova
-`, natsName(i), filepath.Join(w.dir, natsName(i)+".server.log"), filepath.Join(w.dir, natsName(i)), w.ports[i], w.wall.addr(), strings.Join(routes, ", "))
+`, natsName(i), filepath.Join(w.dir, natsName(i)+".server.log"), filepath.Join(w.dir, natsName(i)), w.ports[i], w.wall.Addr(), strings.Join(routes, ", "))
 	file := filepath.Join(w.dir, natsName(i)+".conf")
 	return role{Config: file}, os.WriteFile(file, []byte(config), 0o600)
 }
@@ -162,7 +162,7 @@ no_auth_user: nova
 func (w *world) novaRole(i int) (role, error) {
 	var urls []string
 	for j := range size {
-		urls = append(urls, "nats://"+w.lines[i][(i+j)%size].addr())
+		urls = append(urls, "nats://"+w.lines[i][(i+j)%size].Addr())
 	}
 	return role{NATS: strings.Join(urls, ",")}, nil
 }
@@ -180,7 +180,7 @@ func freePort() (int, error) {
 func (w *world) connect() (err error) {
 	var urls []string
 	for i := range size {
-		urls = append(urls, "nats://"+w.doors[i].addr())
+		urls = append(urls, "nats://"+w.doors[i].Addr())
 	}
 	at := strings.Join(urls, ",")
 	often := []nats.Option{nats.MaxReconnects(-1), nats.ReconnectWait(50 * time.Millisecond), nats.RetryOnFailedConnect(true)}
@@ -247,7 +247,7 @@ func (w *world) close() {
 		}
 		for _, p := range slices.Concat(w.lines[i][:], w.routes[i][:], []*proxy{w.fronts[i], w.doors[i], w.wall}) {
 			if p != nil {
-				p.close()
+				p.Close()
 			}
 		}
 	}

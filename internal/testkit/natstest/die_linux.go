@@ -2,5 +2,5 @@ package natstest
 
 import "syscall"
 
-// dieWithParent ends the server with this process, even if this process is killed.
-func dieWithParent() *syscall.SysProcAttr { return &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} }
+// DieWithParent ends a child with this process, even if this process is killed.
+func DieWithParent() *syscall.SysProcAttr { return &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} }

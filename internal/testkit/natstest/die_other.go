@@ -4,4 +4,5 @@ package natstest
 
 import "syscall"
 
-func dieWithParent() *syscall.SysProcAttr { return nil }
+// DieWithParent has no effect on this system.
+func DieWithParent() *syscall.SysProcAttr { return nil }

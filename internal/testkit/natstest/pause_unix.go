@@ -14,12 +14,12 @@ func (p *Process) Pause() error {
 	if p.paused {
 		return nil
 	}
-	if err := p.cmd.Process.Signal(syscall.SIGSTOP); err != nil {
+	if err := p.child.Pause(); err != nil {
 		return err
 	}
 	p.paused = true
 	for {
-		if _, err := syscall.Wait4(p.cmd.Process.Pid, nil, syscall.WUNTRACED, nil); err != syscall.EINTR {
+		if _, err := syscall.Wait4(p.child.cmd.Process.Pid, nil, syscall.WUNTRACED, nil); err != syscall.EINTR {
 			return err
 		}
 	}
@@ -28,18 +28,27 @@ func (p *Process) Pause() error {
 // Resume continues a paused server.
 func (p *Process) Resume() error {
 	p.paused = false
-	return p.cmd.Process.Signal(syscall.SIGCONT)
+	return p.child.Resume()
 }
 
 // LameDuck puts a running server in lame duck mode, and waits until it has closed its clients and exited.
 func (p *Process) LameDuck() error {
-	if err := p.cmd.Process.Signal(syscall.SIGUSR2); err != nil {
+	if err := p.child.Signal(syscall.SIGUSR2); err != nil {
 		return err
 	}
 	select {
-	case <-p.exited:
+	case <-p.child.exited:
 		return nil
 	case <-time.After(processTimeout):
 		return fmt.Errorf("natstest: %s still runs after %v in lame duck mode", p.Name, processTimeout)
 	}
 }
+
+// CanPause reports whether this system can pause a process.
+const CanPause = true
+
+// Pause freezes the child, without waiting for that. Its connections stay open.
+func (c *Child) Pause() error { return c.Signal(syscall.SIGSTOP) }
+
+// Resume continues a paused child.
+func (c *Child) Resume() error { return c.Signal(syscall.SIGCONT) }

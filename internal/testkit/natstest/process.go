@@ -28,8 +28,7 @@ type Process struct {
 	Name string
 
 	dir, config, addr string
-	cmd               *exec.Cmd
-	exited            chan struct{}
+	child             *Child
 	log               *testkit.Log
 	paused            bool
 	ports             ports
@@ -90,19 +89,17 @@ func (p *Process) Connect(options ...nats.Option) (*nats.Conn, error) {
 
 // Kill ends the server at once, if it runs, and keeps its files.
 func (p *Process) Kill() {
-	if p.cmd != nil {
-		_ = p.cmd.Process.Kill() // fails only if it has exited
-		<-p.exited
+	if p.child != nil {
+		p.child.Kill()
 	}
 }
 
 // Stop shuts the server down cleanly, if it runs, and keeps its files.
 func (p *Process) Stop() {
-	if p.cmd != nil && !p.paused && p.cmd.Process.Signal(os.Interrupt) == nil {
-		select {
-		case <-p.exited:
-		case <-time.After(processTimeout):
-		}
+	if p.child != nil && !p.paused {
+		ctx, cancel := context.WithTimeout(context.Background(), processTimeout)
+		defer cancel()
+		_ = p.child.Stop(ctx, os.Interrupt) // the log says why
 	}
 	p.Kill()
 }
@@ -119,16 +116,13 @@ func (p *Process) Restart(v Version) error {
 	if err := os.WriteFile(file, []byte(config), 0o600); err != nil {
 		return fmt.Errorf("natstest: %w", err)
 	}
-	cmd, exited := exec.Command(binary, "-c", file, "-js", "-sd", p.dir), make(chan struct{})
-	cmd.Stderr, cmd.SysProcAttr = p.log, dieWithParent()
-	if err := cmd.Start(); err != nil {
+	cmd := exec.Command(binary, "-c", file, "-js", "-sd", p.dir)
+	cmd.Stderr = p.log
+	child, err := StartChild(cmd, nil)
+	if err != nil {
 		return fmt.Errorf("natstest: %w", err)
 	}
-	p.cmd, p.exited, p.paused = cmd, exited, false
-	go func() {
-		_ = cmd.Wait() // the log says why
-		close(exited)
-	}()
+	p.child, p.paused = child, false
 	if err := p.awaitPort(); err != nil {
 		p.Kill()
 		return fmt.Errorf("natstest: nats-server %s: %w\n%s", v, err, p.log.String())
@@ -138,13 +132,13 @@ func (p *Process) Restart(v Version) error {
 
 // awaitPort reads the address from the file that the server writes once it has all its ports.
 func (p *Process) awaitPort() error {
-	file := filepath.Join(p.dir, fmt.Sprintf("%s_%d.ports", filepath.Base(p.cmd.Path), p.cmd.Process.Pid))
+	file := filepath.Join(p.dir, fmt.Sprintf("%s_%d.ports", filepath.Base(p.child.cmd.Path), p.child.cmd.Process.Pid))
 	ctx, cancel := context.WithTimeout(context.Background(), processTimeout)
 	defer cancel()
 	var ports ports
 	err := testkit.Poll(ctx, func() bool {
 		select {
-		case <-p.exited:
+		case <-p.child.exited:
 			return true
 		default:
 			data, err := os.ReadFile(file)

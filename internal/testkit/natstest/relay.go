@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"io"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -34,11 +35,14 @@ type Relay struct {
 	trigger     atomic.Pointer[trigger]
 	meter       atomic.Pointer[Meter]
 	accepted    atomic.Int64
+	rewrite     atomic.Pointer[func([]byte) int]
 
-	mu    sync.Mutex
-	state RelayState
-	conns map[net.Conn]bool
-	wg    sync.WaitGroup
+	mu      sync.Mutex
+	state   RelayState
+	conns   map[net.Conn]bool
+	holds   [2]int    // by direction
+	changed sync.Cond // of holds and conns
+	wg      sync.WaitGroup
 }
 
 // RelayState says what a Relay does with new connections.
@@ -69,6 +73,7 @@ func StartRelay(q Quality, target func() string) (*Relay, error) {
 		return nil, err
 	}
 	r := &Relay{listener: listener, quality: q, closed: make(chan struct{}), target: target, conns: map[net.Conn]bool{}}
+	r.changed.L = &r.mu
 	r.wg.Go(func() {
 		for {
 			client, err := listener.Accept()
@@ -103,6 +108,7 @@ func (r *Relay) Set(state RelayState) {
 		_ = c.Close() // it may be closed already
 	}
 	clear(r.conns)
+	r.changed.Broadcast()
 }
 
 // Stall makes the relay pass nothing and close nothing until resume is called.
@@ -145,6 +151,36 @@ func (s *stall) await(f Flow, closed <-chan struct{}) {
 	case <-closed:
 	}
 }
+
+// HoldUploads holds back what clients send until release is called. Unlike stalls, holds may overlap.
+func (r *Relay) HoldUploads() (release func()) { return r.hold(upload) }
+
+// HoldDownloads is HoldUploads for what the server sends.
+func (r *Relay) HoldDownloads() (release func()) { return r.hold(download) }
+
+func (r *Relay) hold(way direction) (release func()) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.holds[way]++
+	return sync.OnceFunc(func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.holds[way]--
+		r.changed.Broadcast()
+	})
+}
+
+// awaitRelease returns once a direction is not held, or Set has broken the connection.
+func (r *Relay) awaitRelease(way direction, c net.Conn) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for r.holds[way] > 0 && r.conns[c] {
+		r.changed.Wait()
+	}
+}
+
+// Rewrite lets f change what clients send, in place. f returns how many bytes at the end must wait for what follows.
+func (r *Relay) Rewrite(f func(sent []byte) (kept int)) { r.rewrite.Store(&f) }
 
 // Mute drops all that the server sends after this call.
 func (r *Relay) Mute() { r.muted.Store(true) }
@@ -265,7 +301,7 @@ func (r *Relay) carry(from, to net.Conn, way direction, system *atomic.Bool) {
 	go func() {
 		defer close(inFlight)
 		var free time.Time // when the path has sent all earlier packets
-		var watched []byte
+		var watched, kept []byte
 		for buf := make([]byte, packetBytes); ; {
 			n, err := from.Read(buf)
 			if now := time.Now(); free.Before(now) {
@@ -281,6 +317,12 @@ func (r *Relay) carry(from, to net.Conn, way direction, system *atomic.Bool) {
 			if way == upload {
 				p.arrives = p.arrives.Add(time.Duration(r.uploadDelay.Load()))
 				watched = r.watch(watched, p.bytes)
+				if rewrite := r.rewrite.Load(); rewrite != nil {
+					p.bytes = slices.Concat(kept, p.bytes)
+					if end := len(p.bytes) - (*rewrite)(p.bytes); err == nil {
+						p.bytes, kept = p.bytes[:end], p.bytes[end:]
+					}
+				}
 			}
 			if way == upload || !r.muted.Load() {
 				inFlight <- p
@@ -290,6 +332,10 @@ func (r *Relay) carry(from, to net.Conn, way direction, system *atomic.Bool) {
 			}
 		}
 	}()
+	server := to
+	if way == download {
+		server = from
+	}
 	var passed *stall
 	for p := range inFlight {
 		time.Sleep(time.Until(p.arrives)) // Real time: the delay of the path.
@@ -297,9 +343,8 @@ func (r *Relay) carry(from, to net.Conn, way direction, system *atomic.Bool) {
 			s.await(Flow{System: system.Load()}, r.closed)
 			passed = s
 		}
-		if _, err := to.Write(p.bytes); err != nil {
-			_ = from.Close() // which ends the loop
-		}
+		r.awaitRelease(way, server)
+		_, _ = to.Write(p.bytes) // after an error, the other direction delivers its bytes and then closes from
 	}
 	_ = to.Close()
 }

@@ -1,7 +1,0 @@
-//go:build !linux
-
-package life
-
-import "syscall"
-
-func dieWithParent() *syscall.SysProcAttr { return nil }

@@ -22,21 +22,6 @@ type Schema struct {
 	Types  *dynamicpb.Types
 }
 
-// New returns the schema of messages that have the table option.
-func New(messages ...protoreflect.MessageDescriptor) (*Schema, error) {
-	files := new(protoregistry.Files)
-	var own []protoreflect.FileDescriptor
-	for _, md := range messages {
-		own = append(own, md.ParentFile())
-	}
-	for _, fd := range withImports(own) {
-		if err := files.RegisterFile(fd); err != nil {
-			return nil, err
-		}
-	}
-	return newSchema(files, messages)
-}
-
 // withImports returns the files and all that they import, each once.
 func withImports(files []protoreflect.FileDescriptor) (all []protoreflect.FileDescriptor) {
 	seen := map[string]bool{}

@@ -90,11 +90,6 @@ var (
 // sequences in a recreated one. All sequences stay below 2^53, as some JSON parsers require.
 const maxFirstSeq = 1 << 52
 
-// Create is Client.Create on a client that sends each request once.
-func Create(ctx context.Context, nc *nats.Conn, js jetstream.JetStream, a nova.Addr, c Config) (*Log, error) {
-	return NewClient(nc, js, 0).Create(ctx, a, c)
-}
-
 // Create creates a stream, writes its first frame and marks it as begun. An error other than ErrMayExist means that no
 // stream was created.
 func (c *Client) Create(ctx context.Context, a nova.Addr, want Config) (*Log, error) {

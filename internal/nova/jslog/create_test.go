@@ -89,7 +89,7 @@ func TestCreateTwice(t *testing.T) {
 	}
 	a := nova.Addr{Namespace: "demo", Stream: "events"}
 	for i, want := range []error{nil, ErrExists} {
-		if _, err := Create(t.Context(), nc, js, a, Config{}); !errors.Is(err, want) {
+		if _, err := NewClient(nc, js, 0).Create(t.Context(), a, Config{}); !errors.Is(err, want) {
 			t.Errorf("creation %d: %v", i, err)
 		}
 	}
@@ -118,14 +118,16 @@ func TestCreateWaitsForTheClustersLeader(t *testing.T) {
 	defer nc.Close()
 	js, err := jetstream.New(nc)
 	testkit.Must(t, err)
-	testkit.Value(Create(ctx, nc, &lateLeader{js, func() {}}, nova.Addr{Namespace: "demo", Stream: "late"}, Config{}))
+	addr := nova.Addr{Namespace: "demo", Stream: "late"}
+	testkit.Value(NewClient(nc, &lateLeader{js, func() {}}, 0).Create(ctx, addr, Config{}))
 
 	a := nova.Addr{Namespace: "demo", Stream: "replaced"}
 	replace := func() {
 		testkit.Must(t, js.DeleteStream(ctx, StreamName(a)))
-		testkit.Value(Create(ctx, nc, js, a, Config{}))
+		testkit.Value(NewClient(nc, js, 0).Create(ctx, a, Config{}))
 	}
-	if _, err := Create(ctx, nc, &lateLeader{js, replace}, a, Config{}); !errors.Is(err, jetstream.ErrStreamNotFound) {
+	late := NewClient(nc, &lateLeader{js, replace}, 0)
+	if _, err := late.Create(ctx, a, Config{}); !errors.Is(err, jetstream.ErrStreamNotFound) {
 		t.Errorf("a stream that was replaced meanwhile: %v", err)
 	}
 }

@@ -37,7 +37,8 @@ func newRival(t *testing.T, nc *nats.Conn, c Config) *rival {
 		t.Fatal(err)
 	}
 	r := &rival{t: t, ctx: ctx, replies: make(chan Reply, 1000)}
-	if r.log, err = Create(ctx, nc, js, nova.Addr{Namespace: "demo", Stream: "events"}, c); err != nil {
+	addr := nova.Addr{Namespace: "demo", Stream: "events"}
+	if r.log, err = NewClient(nc, js, 0).Create(ctx, addr, c); err != nil {
 		t.Fatal(err)
 	}
 	if r.sender, err = r.log.Sender("one", func(reply Reply) { r.replies <- reply }); err != nil {

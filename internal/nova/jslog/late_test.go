@@ -40,7 +40,7 @@ func TestNoAnswerIsNotTheCallersDeadline(t *testing.T) {
 		}
 	}
 	ctx := testkit.Context(t)
-	l, err := Open(ctx, nc, js, nova.Addr{Namespace: "demo", Stream: "events"})
+	l, err := NewClient(nc, js, 0).Open(ctx, nova.Addr{Namespace: "demo", Stream: "events"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -53,7 +53,7 @@ func TestNoAnswerIsNotTheCallersDeadline(t *testing.T) {
 		"current":  l.Current,
 		"describe": func(ctx context.Context) error { _, err := l.Describe(ctx); return err },
 		"frames":   func(ctx context.Context) error { _, err := l.Frames(ctx, 1); return err },
-		"open":     func(ctx context.Context) error { _, err := Open(ctx, nc, js, l.addr); return err },
+		"open":     func(ctx context.Context) error { _, err := NewClient(nc, js, 0).Open(ctx, l.addr); return err },
 	}
 	wait := func(names ...string) {
 		answers := make(chan error)

@@ -102,11 +102,6 @@ func (c *Client) newLog(s jetstream.Stream, a nova.Addr) (*Log, error) {
 	return l, nil
 }
 
-// Open is Client.Open on a client that sends each request once.
-func Open(ctx context.Context, nc *nats.Conn, js jetstream.JetStream, a nova.Addr) (*Log, error) {
-	return NewClient(nc, js, 0).Open(ctx, a)
-}
-
 // Open opens the log of an existing stream.
 func (c *Client) Open(ctx context.Context, a nova.Addr) (*Log, error) {
 	s, err := c.lookUp(ctx, StreamName(a))

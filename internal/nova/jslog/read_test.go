@@ -36,7 +36,8 @@ func newReadable(t *testing.T) *readable {
 	if r.js, err = jetstream.New(r.nc); err != nil {
 		t.Fatal(err)
 	}
-	if r.log, err = Create(r.ctx, r.nc, r.js, nova.Addr{Namespace: "demo", Stream: "events"}, Config{}); err != nil {
+	addr := nova.Addr{Namespace: "demo", Stream: "events"}
+	if r.log, err = NewClient(r.nc, r.js, 0).Create(r.ctx, addr, Config{}); err != nil {
 		t.Fatal(err)
 	}
 	return r
@@ -207,7 +208,7 @@ func TestFramesOfALogThatIsGone(t *testing.T) {
 			t.Fatal(err)
 		}
 		if anew {
-			if _, err := Create(r.ctx, r.nc, r.js, r.log.addr, Config{}); err != nil {
+			if _, err := NewClient(r.nc, r.js, 0).Create(r.ctx, r.log.addr, Config{}); err != nil {
 				t.Fatal(err)
 			}
 		}

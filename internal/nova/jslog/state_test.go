@@ -30,14 +30,14 @@ func TestPurgeOfARecreatedLog(t *testing.T) {
 		t.Fatal(err)
 	}
 	a := nova.Addr{Namespace: "demo", Stream: "events"}
-	old, err := Create(t.Context(), nc, js, a, Config{})
+	old, err := NewClient(nc, js, 0).Create(t.Context(), a, Config{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if err := old.Delete(t.Context(), a); err != nil {
 		t.Fatal(err)
 	}
-	log, err := Create(t.Context(), nc, js, a, Config{})
+	log, err := NewClient(nc, js, 0).Create(t.Context(), a, Config{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -24,7 +24,7 @@ func TestLogThatLostItsFrames(t *testing.T) {
 	c := natstest.NewCluster(t, 3)
 	for _, replicas := range []int{1, 3} {
 		nc, js := join(t, c)
-		log, err := jslog.Create(ctx, nc, js, addr, jslog.Config{Memory: true, Replicas: replicas})
+		log, err := jslog.NewClient(nc, js, 0).Create(ctx, addr, jslog.Config{Memory: true, Replicas: replicas})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -101,7 +101,7 @@ func open(t *testing.T, nc *nats.Conn, js jetstream.JetStream) (log *jslog.Log) 
 	testkit.Retry(t, func() (err error) {
 		asking, cancel := context.WithTimeout(t.Context(), 2*time.Second) // Real time: it ends one try.
 		defer cancel()
-		if log, err = jslog.Open(asking, nc, js, addr); err == nil {
+		if log, err = jslog.NewClient(nc, js, 0).Open(asking, addr); err == nil {
 			_, err = log.Last(asking)
 		}
 		return err
@@ -111,7 +111,7 @@ func open(t *testing.T, nc *nats.Conn, js jetstream.JetStream) (log *jslog.Log) 
 
 func again(ctx context.Context, t *testing.T, nc *nats.Conn, js jetstream.JetStream) *jslog.Log {
 	t.Helper()
-	log, err := jslog.Open(ctx, nc, js, addr)
+	log, err := jslog.NewClient(nc, js, 0).Open(ctx, addr)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -124,7 +124,7 @@ func TestCreationCutOff(t *testing.T) {
 	ctx := testkit.Context(t)
 	for _, framed := range []bool{false, true} {
 		nc, js := connect(t)
-		if _, err := jslog.Create(ctx, nc, js, addr, jslog.Config{}); err != nil {
+		if _, err := jslog.NewClient(nc, js, 0).Create(ctx, addr, jslog.Config{}); err != nil {
 			t.Fatal(err)
 		}
 		s, err := js.Stream(ctx, jslog.StreamName(addr))
@@ -172,7 +172,7 @@ func TestCreationCutOff(t *testing.T) {
 func TestBeginIsNotTakenBack(t *testing.T) {
 	ctx := testkit.Context(t)
 	nc, js := connect(t)
-	log, err := jslog.Create(ctx, nc, js, addr, jslog.Config{})
+	log, err := jslog.NewClient(nc, js, 0).Create(ctx, addr, jslog.Config{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -30,7 +30,8 @@ func newLog(t testing.TB, c jslog.Config) *jslog.Log {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l, err := jslog.Create(t.Context(), nc, js, nova.Addr{Namespace: "demo", Stream: "events"}, c)
+	addr := nova.Addr{Namespace: "demo", Stream: "events"}
+	l, err := jslog.NewClient(nc, js, 0).Create(t.Context(), addr, c)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -174,7 +175,7 @@ func TestReplicas(t *testing.T) {
 		t.Fatal(err)
 	}
 	addr := nova.Addr{Namespace: "demo", Stream: "events"}
-	log, err := jslog.Create(ctx, nc, js, addr, jslog.Config{Replicas: 3, Memory: true})
+	log, err := jslog.NewClient(nc, js, 0).Create(ctx, addr, jslog.Config{Replicas: 3, Memory: true})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -35,7 +35,7 @@ func TestRecreatedStream(t *testing.T) {
 	ctx := testkit.Context(t)
 	nc, js := connect(t)
 	begin := func(node string) (*jslog.Log, *Leader) {
-		log, err := jslog.Create(ctx, nc, js, addr, jslog.Config{Memory: true})
+		log, err := jslog.NewClient(nc, js, 0).Create(ctx, addr, jslog.Config{Memory: true})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -68,7 +68,7 @@ func TestRecreatedStream(t *testing.T) {
 func TestRecreatedLog(t *testing.T) {
 	ctx := testkit.Context(t)
 	nc, js := connect(t)
-	old, err := jslog.Create(ctx, nc, js, addr, jslog.Config{Memory: true})
+	old, err := jslog.NewClient(nc, js, 0).Create(ctx, addr, jslog.Config{Memory: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -78,7 +78,7 @@ func TestRecreatedLog(t *testing.T) {
 	if _, err := Start(ctx, OfJetStream(old), Options{Node: "one"}); !errors.Is(err, jslog.ErrNotFound) {
 		t.Errorf("a leader of a stream that is gone: %v", err)
 	}
-	log, err := jslog.Create(ctx, nc, js, addr, jslog.Config{Memory: true})
+	log, err := jslog.NewClient(nc, js, 0).Create(ctx, addr, jslog.Config{Memory: true})
 	if err != nil {
 		t.Fatal(err)
 	}

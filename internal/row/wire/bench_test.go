@@ -44,11 +44,7 @@ func compile(tb testing.TB, m proto.Message, names ...string) *wire.Checker {
 	tb.Helper()
 	var paths [][]protoreflect.FieldDescriptor
 	for _, name := range names {
-		path, err := wire.Path(m.ProtoReflect().Descriptor(), name)
-		if err != nil {
-			tb.Fatal(err)
-		}
-		paths = append(paths, path)
+		paths = append(paths, fieldPath(m.ProtoReflect().Descriptor(), name))
 	}
 	c, err := wire.Compile(m.ProtoReflect().Descriptor(), paths)
 	if err != nil {

@@ -220,17 +220,19 @@ type placeholder struct{ protoreflect.MessageDescriptor }
 
 func (placeholder) IsPlaceholder() bool { return true }
 
+// fieldPath resolves a dotted path of field names, such as "spec.id".
+func fieldPath(md protoreflect.MessageDescriptor, path string) (fields []protoreflect.FieldDescriptor) {
+	for name := range strings.SplitSeq(path, ".") {
+		fd := md.Fields().ByName(protoreflect.Name(name))
+		fields, md = append(fields, fd), fd.Message()
+	}
+	return fields
+}
+
 func TestCompileRefuses(t *testing.T) {
 	all := (&wiretest.All{}).ProtoReflect().Descriptor()
 	route := (&wiretest.Route{}).ProtoReflect().Descriptor()
-	path := func(md protoreflect.MessageDescriptor, name string) []protoreflect.FieldDescriptor {
-		p, err := wire.Path(md, name)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return p
-	}
-	tenant := path(route, "tenant")
+	tenant := fieldPath(route, "tenant")
 	cases := []struct {
 		name  string
 		md    protoreflect.MessageDescriptor
@@ -241,20 +243,15 @@ func TestCompileRefuses(t *testing.T) {
 		{"placeholder", placeholder{route}, nil, wire.ErrUncheckable},
 		{"empty path", route, [][]protoreflect.FieldDescriptor{{}}, wire.ErrPath},
 		{"twice", route, [][]protoreflect.FieldDescriptor{tenant, tenant}, wire.ErrPath},
-		{"repeated", all, [][]protoreflect.FieldDescriptor{path(all, "r_int32")}, wire.ErrPath},
-		{"through repeated", all, [][]protoreflect.FieldDescriptor{path(all, "r_all.f_int32")}, wire.ErrPath},
-		{"map", all, [][]protoreflect.FieldDescriptor{path(all, "m_string.key")}, wire.ErrPath},
+		{"repeated", all, [][]protoreflect.FieldDescriptor{fieldPath(all, "r_int32")}, wire.ErrPath},
+		{"through repeated", all, [][]protoreflect.FieldDescriptor{fieldPath(all, "r_all.f_int32")}, wire.ErrPath},
+		{"map", all, [][]protoreflect.FieldDescriptor{fieldPath(all, "m_string.key")}, wire.ErrPath},
 		{"of another type", all, [][]protoreflect.FieldDescriptor{tenant}, wire.ErrPath},
 		{"below a scalar", route, [][]protoreflect.FieldDescriptor{{tenant[0], tenant[0]}}, wire.ErrPath},
 	}
 	for _, tc := range cases {
 		if _, err := wire.Compile(tc.md, tc.paths); !errors.Is(err, tc.is) {
 			t.Errorf("%s: %v", tc.name, err)
-		}
-	}
-	for _, name := range []string{"", "nope", "tenant.nope"} {
-		if _, err := wire.Path(route, name); !errors.Is(err, wire.ErrPath) {
-			t.Errorf("path %q: %v", name, err)
 		}
 	}
 }

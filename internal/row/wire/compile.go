@@ -46,23 +46,6 @@ func Compile(md protoreflect.MessageDescriptor, keyPaths [][]protoreflect.FieldD
 	return c, nil
 }
 
-// Path resolves a dotted path of field names, such as "spec.id", for [Compile].
-func Path(md protoreflect.MessageDescriptor, path string) ([]protoreflect.FieldDescriptor, error) {
-	var fields []protoreflect.FieldDescriptor
-	for name := range strings.SplitSeq(path, ".") {
-		var fd protoreflect.FieldDescriptor
-		if md != nil {
-			fd = md.Fields().ByName(protoreflect.Name(name))
-		}
-		if fd == nil {
-			return nil, fmt.Errorf("key path %q: %w: no field %q", path, ErrPath, name)
-		}
-		fields = append(fields, fd)
-		md = fd.Message()
-	}
-	return fields, nil
-}
-
 // pathNode is a node of the tree of key paths: a message, and below it the
 // fields that are keys or lead to some.
 type pathNode struct {

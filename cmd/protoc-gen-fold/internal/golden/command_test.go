@@ -5,11 +5,15 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protodesc"
 	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/descriptorpb"
 
 	"github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/basic/gen/basic/v1/basicv1fold"
 	"github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/collide/gen/collide/any/anyfold"
@@ -187,13 +191,36 @@ func compareWriters[K runtime.Key, V proto.Message](t *testing.T, d *runtime.Des
 	})
 }
 
+// loadTable returns the table of a message as the fold command gets it, from an image.
+func loadTable(t *testing.T, md protoreflect.MessageDescriptor) *tables.Table {
+	t.Helper()
+	var image descriptorpb.FileDescriptorSet
+	added := map[string]bool{}
+	for files := []protoreflect.FileDescriptor{md.ParentFile()}; len(files) > 0; files = files[1:] {
+		if fd := files[0]; !added[fd.Path()] {
+			added[fd.Path()] = true
+			image.File = append(image.File, protodesc.ToFileDescriptorProto(fd))
+			for i := range fd.Imports().Len() {
+				files = append(files, fd.Imports().Get(i))
+			}
+		}
+	}
+	path := filepath.Join(t.TempDir(), "schema.binpb")
+	testkit.Must(t, os.WriteFile(path, testkit.Value(proto.Marshal(&image)), 0o600))
+	s, err := tables.Load(t.Context(), path)
+	testkit.Must(t, err)
+	for _, table := range s.Tables {
+		if proto.MessageName(table.Codec.New()) == md.FullName() {
+			return table
+		}
+	}
+	t.Fatalf("the image has no table %s", md.FullName())
+	return nil
+}
+
 func compareWrites(t *testing.T, mt protoreflect.MessageType, generated func(*tables.Table, kv.Bucket, string, proto.Message) error) {
 	t.Run(string(mt.Descriptor().FullName()), func(t *testing.T) {
-		s, err := tables.New(mt.Descriptor())
-		if err != nil {
-			t.Fatal(err)
-		}
-		table, r, written := s.Tables[0], testkit.Rand(t, 40, 1), 0
+		table, r, written := loadTable(t, mt.Descriptor()), testkit.Rand(t, 40, 1), 0
 		for range 100 {
 			m, dynamic, keyOnly := mt.New().Interface(), table.Codec.New(), map[string]string{}
 			populate(r, m.ProtoReflect(), 0)
@@ -204,7 +231,8 @@ func compareWrites(t *testing.T, mt protoreflect.MessageType, generated func(*ta
 					setText(m.ProtoReflect(), v.Path, keyOnly[v.Name])
 				}
 			}
-			proto.Merge(dynamic, m)
+			encoded := testkit.Value(proto.MarshalOptions{AllowPartial: true}.Marshal(m))
+			testkit.Must(t, proto.UnmarshalOptions{AllowPartial: true}.Unmarshal(encoded, dynamic))
 			key, _ := table.Key(dynamic, keyOnly) // Encode returns the error too
 			got, err := table.Encode(dynamic, keyOnly)
 			b := &lastPut{name: table.Schema.Bucket}
@@ -259,6 +287,7 @@ var spellings = map[schema.Match][]string{
 // setText sets the string field at path, if that is not empty.
 func setText(m protoreflect.Message, path []protoreflect.FieldDescriptor, text string) {
 	for _, fd := range path {
+		fd = m.Descriptor().Fields().ByNumber(fd.Number()) // path may be from an image
 		if fd.Message() != nil {
 			m = m.Mutable(fd).Message()
 		} else {

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/sys/shell"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -85,7 +86,7 @@ func (w *deleteCommand) explainInvalidKey(err error) error {
 	if !errors.Is(err, kv.ErrInvalidKey) || kv.ValidKey(w.key) == nil || !isSubject {
 		return err
 	}
-	subject := "'$KV." + w.bucketOf(w.table) + "." + strings.ReplaceAll(w.key, "'", `'\''`) + "'"
+	subject := shell.Quote("$KV." + w.bucketOf(w.table) + "." + w.key)
 	hint := "check the key; if nodes do reject this very key, run on the bucket's own servers: " +
 		"nats pub " + subject + " '' -H KV-Operation:DEL"
 	return &cli.Error{Code: codeOf(err), Err: err, Advice: hint}

@@ -18,6 +18,7 @@ import (
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/fold/condition"
 	"github.com/typedfold/fold/internal/node/problem"
+	"github.com/typedfold/fold/internal/sys/backoff"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/fleet"
 )
@@ -259,11 +260,12 @@ func (p *program) topFleet(ctx context.Context, f *topFlags, screen bool) error 
 		}
 		frame := ask()
 		if screen && frame.err == nil {
-			next := func() tea.Msg { sleep(ctx, f.interval); return ask() }
+			next := func() tea.Msg { _ = backoff.Sleep(ctx, f.interval); return ask() }
 			return p.runScreen(ctx, &fleetModel{frame: frame, next: next, width: lineWidth, height: 24})
 		}
 		for n := uint(1); frame.err == nil; n++ {
-			if err := p.printFrame(frame, f.json, n > 1); err != nil || n == f.count || !sleep(ctx, f.interval) {
+			err := p.printFrame(frame, f.json, n > 1)
+			if err != nil || n == f.count || backoff.Sleep(ctx, f.interval) != nil {
 				return err
 			}
 			frame = ask()

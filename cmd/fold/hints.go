@@ -6,12 +6,12 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/typedfold/fold/internal/sys/shell"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/fleet"
 )
 
 var (
-	plainWord = regexp.MustCompile(`^[\w./:@%+,=-]+$`)
 	// urlLogin matches the user and password, or the token, of each URL in a list. Its groups are what precedes them.
 	urlLogin = regexp.MustCompile(`(^|,)(\s*\w+://)?(?:[^@/]*,[^,/]*|[^,]*)@`)
 	// shellWord matches one word of a command, with its quotes.
@@ -33,20 +33,9 @@ var (
 	dataFlags = [][]string{{"bucket"}, {"schema"}, {"empty-put-is-tombstone"}, {"fencing-token"}}
 )
 
-// shellLine joins words, and quotes those that a shell would change.
-func shellLine(words ...string) string {
-	quoted := slices.Clone(words)
-	for i, word := range words {
-		if !plainWord.MatchString(word) {
-			quoted[i] = "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
-		}
-	}
-	return strings.Join(quoted, " ")
-}
-
 // commandLine returns a fold command that goes where the running one goes.
 func (p *program) commandLine(args ...string) string {
-	return p.direct("fold " + shellLine(args...))
+	return p.direct("fold " + shell.Words(args...))
 }
 
 // backquoted is commandLine for the middle of a sentence.
@@ -79,7 +68,7 @@ func (p *program) direct(command string) string {
 		return command
 	}
 	if i := slices.Index(words, "DIR"); i >= 0 && strings.HasPrefix(p.running.Use, p.running.Name()+" DIR ") {
-		words[i] = shellLine(p.running.Flags().Arg(0))
+		words[i] = shell.Words(p.running.Flags().Arg(0))
 		if table := p.running.Flags().Arg(1); words[1] == "log" && tableName.MatchString(table) { // so that it decodes the values
 			words = slices.Insert(words, i+1, table)
 		}
@@ -134,7 +123,7 @@ func (p *program) repeatFlag(name, as string) []string {
 	case name == "server":
 		text = urlLogin.ReplaceAllString(text, "$1$2")
 	}
-	return []string{"--" + as, shellLine(text)}
+	return []string{"--" + as, shell.Words(text)}
 }
 
 // tokenHint returns the advice for a write with the wrong fencing token. installed is the bucket's, or "".

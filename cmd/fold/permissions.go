@@ -11,6 +11,7 @@ import (
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/natsperm"
+	"github.com/typedfold/fold/internal/sys/shell"
 )
 
 type permissionsFlags struct {
@@ -122,7 +123,7 @@ func (f *permissionsFlags) printNSC(w io.Writer, allow natsperm.Permissions) {
 	if name == "" {
 		verb, name = "add", f.Buckets[0]+"-"+strings.Join(f.roles, "-")
 	}
-	fmt.Fprintf(w, "nsc %s user --name '%s' \\\n", verb, strings.ReplaceAll(name, "'", `'\''`))
+	fmt.Fprintf(w, "nsc %s user --name %s \\\n", verb, shell.Quote(name))
 	for _, subject := range allow.Publish {
 		fmt.Fprintf(w, "  --allow-pub '%s' \\\n", subject)
 	}

@@ -24,6 +24,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
@@ -180,7 +181,7 @@ func TestServersRevert500Routes(t *testing.T) {
 					t.Errorf("route %d is missing: %v", i, err)
 					return
 				}
-				sleep(ctx, 50*time.Microsecond) // Real time: it only paces the reads.
+				_ = backoff.Sleep(ctx, 50*time.Microsecond) // Real time: it only paces the reads.
 			}
 		})
 		var writer sync.WaitGroup

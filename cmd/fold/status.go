@@ -17,6 +17,7 @@ import (
 	"github.com/typedfold/fold/internal/fold/owners"
 	"github.com/typedfold/fold/internal/node/problem"
 	share "github.com/typedfold/fold/internal/store/progress"
+	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/sys/statuspage"
 	"github.com/typedfold/fold/runtime/foldhttp"
 	"github.com/typedfold/fold/runtime/kv"
@@ -71,7 +72,7 @@ func (p *program) awaitReady(ctx context.Context, args []string, timeout, wait t
 		if wait > 0 {
 			s.judgeStrictly()
 		}
-		if s.code() == cli.ExitOK || !time.Now().Before(end) || !sleep(ctx, pollInterval) {
+		if s.code() == cli.ExitOK || !time.Now().Before(end) || backoff.Sleep(ctx, pollInterval) != nil {
 			return s
 		}
 	}
@@ -90,16 +91,6 @@ func (s survey) judgeStrictly() {
 				f.NotReady, t.code = err.Error(), max(t.code, cli.ExitFailed)
 			}
 		}
-	}
-}
-
-// sleep waits for d, and returns false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/foldhttp"
 )
 
@@ -80,8 +81,11 @@ func (p *program) topPlain(ctx context.Context, f *topFlags, args []string) erro
 		} else if n > 1 {
 			text = "\n" + text
 		}
-		if _, err := fmt.Fprintln(p.Stdout, text); err != nil || n == f.count || !sleep(ctx, f.interval) {
+		if _, err := fmt.Fprintln(p.Stdout, text); err != nil || n == f.count {
 			return err
+		}
+		if backoff.Sleep(ctx, f.interval) != nil {
+			return nil
 		}
 		before = s.Targets
 	}

@@ -10,6 +10,8 @@ import (
 
 	tea "charm.land/bubbletea/v2"
 	"github.com/charmbracelet/x/ansi"
+
+	"github.com/typedfold/fold/internal/sys/backoff"
 )
 
 // topModel is the screen of fold top. Each target is polled by itself, so one that hangs does not hold up the others.
@@ -36,7 +38,7 @@ func (p *program) topScreen(ctx context.Context, f *topFlags, args []string) err
 	}
 	m.poll = func(i int, pause time.Duration) tea.Cmd {
 		return func() tea.Msg {
-			if !sleep(ctx, pause) {
+			if backoff.Sleep(ctx, pause) != nil {
 				return nil
 			}
 			return probed{i, probe(ctx, args[i], f.timeout, false)}

@@ -16,6 +16,7 @@ import (
 	"github.com/typedfold/fold/client"
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/jslog"
+	"github.com/typedfold/fold/internal/sys/shell"
 )
 
 // hintError adds a hint to an error without deciding its exit code.
@@ -133,14 +134,14 @@ func commandLine(failed *cobra.Command, verb string, args ...string) string {
 	words := []string{"nova", verb}
 	for _, name := range []string{"server", "token-file", "ca", "cert", "key"} {
 		if value := flagOf(failed, name); value != "" {
-			words = append(words, "--"+name, shellWord(value))
+			words = append(words, "--"+name, shell.Words(value))
 		}
 	}
 	for _, arg := range args {
 		if strings.HasPrefix(arg, "-") {
 			words = append(words, "--")
 		}
-		words = append(words, shellWord(arg))
+		words = append(words, shell.Words(arg))
 	}
 	return "`" + strings.Join(words, " ") + "`"
 }
@@ -148,13 +149,4 @@ func commandLine(failed *cobra.Command, verb string, args ...string) string {
 func flagOf(verb *cobra.Command, name string) string {
 	value, _ := verb.Flags().GetString(name) // empty if the verb has no such flag
 	return value
-}
-
-var plainWord = regexp.MustCompile(`^[\w./:@%+,-]+$`)
-
-func shellWord(word string) string {
-	if plainWord.MatchString(word) {
-		return word
-	}
-	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
 }

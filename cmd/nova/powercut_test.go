@@ -83,7 +83,7 @@ func TestAStreamThatAPowerCutEmptied(t *testing.T) {
 			w.ok(t, "x\n", "append", other)
 
 			for _, command := range regexp.MustCompile("`nova [^`]+`").FindAllString(hint, -1) {
-				shell(t, strings.Trim(command, "`"))
+				runShell(t, strings.Trim(command, "`"))
 			}
 			w.ok(t, "c\n", "append", addr, "--match-seq-num", "0")
 			if got := w.ok(t, "", "read", addr); got != "c\n" {

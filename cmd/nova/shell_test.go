@@ -26,8 +26,8 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 )
 
-// shell runs a command line in which nova is this program, and NOVA_SERVER does not answer.
-func shell(t *testing.T, line string) string {
+// runShell runs a command line in which nova is this program, and NOVA_SERVER does not answer.
+func runShell(t *testing.T, line string) string {
 	t.Helper()
 	cmd := exec.CommandContext(testkit.Context(t), "sh", "-c", `nova() { "$PROGRAM" "$@"; }; `+line)
 	cmd.Env = append(os.Environ(), asProgram+"=1", "PROGRAM="+os.Args[0], "NOVA_SERVER=http://"+closedPort(t))
@@ -46,7 +46,7 @@ func TestHintsWorkAsTyped(t *testing.T) {
 		t.Helper()
 		hint := w.fails(t, code, "x\n", append(args, "--server", w.env["NOVA_SERVER"])...).Hint
 		for _, m := range commands.FindAllStringSubmatch(hint, -1) {
-			out += shell(t, m[1])
+			out += runShell(t, m[1])
 		}
 		return out
 	}
@@ -73,7 +73,7 @@ func TestReadIntoHead(t *testing.T) {
 	w.ok(t, "", "create", addr)
 	w.ok(t, strings.Repeat(strings.Repeat("x", 1000)+"\n", 2000), "append", addr)
 	for _, verb := range []string{"read", "read --json", "tail -f -n 2000"} {
-		if got := shell(t, "{ nova "+verb+" "+addr+" --server "+w.env["NOVA_SERVER"]+"; echo $? >&2; } | head -n 1 >/dev/null"); got != "0\n" {
+		if got := runShell(t, "{ nova "+verb+" "+addr+" --server "+w.env["NOVA_SERVER"]+"; echo $? >&2; } | head -n 1 >/dev/null"); got != "0\n" {
 			t.Errorf("%s: %q", verb, got)
 		}
 	}
@@ -191,6 +191,6 @@ func TestTheHintForARefusedHost(t *testing.T) {
 			t.Fatalf("%q: %d and %d, want %d", args, status, metrics, want)
 		}
 		_, flags, _ := strings.Cut(message, "start it with ")
-		args = append(args, strings.Fields(shell(t, "echo "+flags))...)
+		args = append(args, strings.Fields(runShell(t, "echo "+flags))...)
 	}
 }

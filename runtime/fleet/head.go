@@ -10,6 +10,7 @@ import (
 
 	"github.com/typedfold/fold/internal/fold/settle"
 	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -55,9 +56,9 @@ func confirmEnd(ctx context.Context, js jetstream.JetStream, log *natskv.Bucket,
 		}
 		followed = leader
 		if followed == "" {
-			sleep(ctx, contactPoll)
+			_ = backoff.Sleep(ctx, contactPoll)
 		} else {
-			sleep(ctx, stepDownTime)
+			_ = backoff.Sleep(ctx, stepDownTime)
 		}
 		if ctx.Err() != nil && err != nil {
 			return end, fmt.Errorf("read the head of bucket %q: %w: %w", bucket, err, context.Cause(ctx))

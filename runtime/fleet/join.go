@@ -25,6 +25,7 @@ import (
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/internal/natsperm"
+	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/sys/buildinfo"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
@@ -334,13 +335,14 @@ func (n *node) subscribe(ctx context.Context) (result func() error) {
 func (n *node) pingSelf(ctx context.Context, c channel, reply string) error {
 	if c.nc.Opts.NoEcho { // a ping would not pass the server
 		err := cmp.Or(c.nc.Publish(reply, nil), c.nc.FlushWithContext(ctx))
-		sleep(ctx, denialWait)
+		_ = backoff.Sleep(ctx, denialWait)
 		return cmp.Or(context.Cause(ctx), err)
 	}
 	if answered, err := c.ping(ctx, n.self.Instance); answered || err != nil {
 		return err
 	}
-	sleep(ctx, denialWait) // the denial of a subscription may be reported after the ping has ended
+	// The denial of a subscription may be reported after the ping has ended.
+	_ = backoff.Sleep(ctx, denialWait)
 	return natsperm.Cause(ctx, errors.New("the node does not receive its own ping"))
 }
 
@@ -357,11 +359,4 @@ func (n *node) unsubscribe() {
 		_ = sub.Unsubscribe() // fails only on a closed connection
 	}
 	n.subs = nil
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
 }

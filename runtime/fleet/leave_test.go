@@ -9,6 +9,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -49,7 +50,7 @@ func TestMinNodesWaitsForTheFirstNode(t *testing.T) {
 			_, err := w.WaitAll(w.ctx, MinNodes(1), Where("zone", "1"))
 			ended <- err
 		}()
-		sleep(w.ctx, 30*time.Second)
+		_ = backoff.Sleep(w.ctx, 30*time.Second)
 		if len(ended) > 0 {
 			w.t.Fatalf("without a selected node the wait returns %v, want it to go on", <-ended)
 		}

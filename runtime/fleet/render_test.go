@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
@@ -114,7 +115,7 @@ func TestAWaitCoversAnAgentThatHasRestarted(t *testing.T) {
 		testkit.Must(w.t, n.Close())
 
 		n = start() // a release without Render
-		sleep(w.ctx, 5*time.Second)
+		_ = backoff.Sleep(w.ctx, 5*time.Second)
 		testkit.Value(w.waitFor("1 applied"))
 		testkit.Must(w.t, n.Close())
 		start()
@@ -140,7 +141,7 @@ func TestMinNodes(t *testing.T) {
 			_, err := w.WaitAll(w.ctx, MinNodes(2))
 			passed <- err
 		}()
-		sleep(w.ctx, 5*time.Second)
+		_ = backoff.Sleep(w.ctx, 5*time.Second)
 		w.node("b", nodeConfig{})
 		testkit.Must(w.t, <-passed)
 	})
@@ -190,7 +191,7 @@ func TestAWaitFromRenderSkipsOnlyTheFunctionsThatWait(t *testing.T) {
 				return err
 			}, ft.RouteDesc)
 		}
-		sleep(w.ctx, 5*time.Second)
+		_ = backoff.Sleep(w.ctx, 5*time.Second)
 		if len(results) > 0 {
 			w.t.Fatalf("a wait has ended with %v before the proxy has the change", <-results)
 		}
@@ -238,10 +239,10 @@ func TestAWaitDoesNotFailOnAFailureFromBeforeIt(t *testing.T) {
 		result.Store(new(errors.New("nginx is down")))
 		w.put("a", "1")
 		for range 3 { // at different points of the backoff
-			sleep(w.ctx, 23*time.Second)
+			_ = backoff.Sleep(w.ctx, 23*time.Second)
 			w.waitFor("0 applied, 1 failed to render")
 		}
-		sleep(w.ctx, 3*time.Second)
+		_ = backoff.Sleep(w.ctx, 3*time.Second)
 		result.Store(new(error))
 		testkit.Value(w.WaitAll(w.briefly()))
 	})
@@ -255,7 +256,7 @@ func TestATimeoutOfRenderIsNoRefusal(t *testing.T) {
 		w.waitFor("0 applied, 1 behind")
 		w.waitFor("0 applied, 1 behind")
 		result.Store(new(errors.New("nginx -t: unknown directive")))
-		sleep(w.ctx, 30*time.Second)
+		_ = backoff.Sleep(w.ctx, 30*time.Second)
 		w.waitFor("0 applied, 1 failed to render")
 	})
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/typedfold/fold/internal/fold/settle"
 	"github.com/typedfold/fold/internal/node/problem"
 	"github.com/typedfold/fold/internal/store/layout"
+	"github.com/typedfold/fold/internal/sys/backoff"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -54,7 +55,7 @@ func (b *budget) spend(ctx context.Context, began time.Time) {
 		b.paid = latest
 	}
 	if over := time.Until(b.paid) - budgetShare*b.burst; over > 0 {
-		sleep(ctx, over)
+		_ = backoff.Sleep(ctx, over)
 	}
 }
 

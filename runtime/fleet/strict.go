@@ -8,6 +8,7 @@ import (
 
 	"github.com/typedfold/fold/internal/fold/settle"
 	"github.com/typedfold/fold/internal/nats/pace"
+	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -66,7 +67,7 @@ func (n *node) extendLease(ctx context.Context, pause time.Duration) {
 func (n *node) catchUp(ctx context.Context) bool {
 	end, err := n.origin.confirmedEnd(ctx)
 	for pause := time.Second; err != nil; pause *= 3 {
-		sleep(ctx, pace.Jitter(pause))
+		_ = backoff.Sleep(ctx, pace.Jitter(pause))
 		if ctx.Err() != nil {
 			return false
 		}
@@ -77,7 +78,7 @@ func (n *node) catchUp(ctx context.Context) bool {
 	if last.Version.Seq() == end.Last {
 		head.UnixNano = last.UnixNano
 	}
-	for ; ctx.Err() == nil; sleep(ctx, positionPoll) {
+	for ; ctx.Err() == nil; _ = backoff.Sleep(ctx, positionPoll) {
 		if n.fold.WaitApplied(ctx, kv.Revision(head.Revision)) != nil {
 			continue
 		}
@@ -115,7 +116,7 @@ func outlastLeases(ctx context.Context, entries []entry, serverTime, read time.T
 				"try again after that time, or with a longer timeout",
 			}
 		}
-		sleep(ctx, left)
+		_ = backoff.Sleep(ctx, left)
 	}
 	return context.Cause(ctx)
 }

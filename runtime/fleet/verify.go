@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/typedfold/fold/internal/sys/backoff"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -268,7 +269,7 @@ func (c *comparer) confirm(ctx context.Context) error {
 	found, keys, err := c.check(ctx, c.suspects)
 	c.suspects = nil
 	if len(keys) > 0 && err == nil {
-		sleep(ctx, confirmPause)
+		_ = backoff.Sleep(ctx, confirmPause)
 		found, keys, err = c.check(ctx, keys)
 	}
 	c.result.Differences, c.wrong = append(c.result.Differences, found...), c.wrong+len(keys)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/typedfold/fold/internal/fold/settle"
 	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/internal/sys/backoff"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -341,7 +342,7 @@ func (w *waiter) run(ctx context.Context) error {
 			failed = err
 		}
 		if err != errAskAgain {
-			sleep(ctx, time.Until(next))
+			_ = backoff.Sleep(ctx, time.Until(next))
 		}
 	}
 	if failed != nil && failed != errAskAgain {

@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
@@ -50,7 +51,7 @@ func worldOn(t testing.TB, srv *natstest.Server, cfg natskv.BucketConfig) *world
 // tick gives what follows a later time than what came before. Logs and writes are told apart by their times.
 func (w *world) tick() {
 	if w.srv.IsVirtual() {
-		sleep(w.ctx, time.Millisecond)
+		_ = backoff.Sleep(w.ctx, time.Millisecond) // Real time: none passes, since the clock is virtual.
 	}
 }
 

@@ -7,11 +7,11 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/sys/owner"
+	"github.com/typedfold/fold/internal/sys/shell"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
@@ -121,8 +121,6 @@ func (p *Repairer) permitted(q Request, info kv.LogInfo, r *Report) bool {
 	return ok
 }
 
-var plainWord = regexp.MustCompile(`^[\w/.@+:,=-]+$`)
-
 // command returns a command line for the fold's store, for use in a hint.
 func (p *Repairer) command(verb string, flags ...string) string {
 	path := p.storePath()
@@ -131,10 +129,7 @@ func (p *Repairer) command(verb string, flags ...string) string {
 	} else if abs, err := filepath.Abs(path); err == nil {
 		path = abs
 	}
-	if !plainWord.MatchString(path) {
-		path = "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
-	}
-	return "`" + strings.Join(append([]string{"fold", verb, path}, flags...), " ") + "`"
+	return "`" + strings.Join(append([]string{"fold", verb, shell.Words(path)}, flags...), " ") + "`"
 }
 
 // changedLogHint returns the hint for a fold whose bucket was replaced or rewound. A replaced one looks just like that

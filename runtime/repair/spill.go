@@ -13,6 +13,8 @@ import (
 
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
+
+	"google.golang.org/protobuf/encoding/protowire"
 )
 
 // spillBytes is the write buffer size of a spill or a runWriter.
@@ -172,7 +174,7 @@ func (r *scratchReader) read() error {
 	if err != nil {
 		return err
 	}
-	all := uint64(uvarintLen(size)) + size + 4
+	all := uint64(protowire.SizeVarint(size)) + size + 4
 	if size < scratchHead || size > r.left || all > r.left {
 		return fmt.Errorf("%w: record of %d bytes, %d are left", errScratch, size, r.left)
 	}
@@ -198,10 +200,6 @@ func (r *scratchReader) read() error {
 	r.nano = int64(binary.LittleEndian.Uint64(b[2:]))
 	r.flags, r.key = b[0], b[n:]
 	return nil
-}
-
-func uvarintLen(x uint64) int {
-	return len(binary.AppendUvarint(make([]byte, 0, binary.MaxVarintLen64), x))
 }
 
 // spill is a sequence of keys with versions and flags, written once and read in order any number of times. It moves to

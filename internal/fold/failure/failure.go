@@ -290,3 +290,12 @@ func (b *Board) All() (all []Failure) {
 	slices.SortFunc(all, func(a, b Failure) int { return strings.Compare(a.Part, b.Part) })
 	return all
 }
+
+// Hint returns an error's advice for the operator, or "".
+func Hint(err error) string {
+	var h interface{ Hint() string }
+	if !errors.As(err, &h) {
+		return ""
+	}
+	return h.Hint()
+}

@@ -95,7 +95,8 @@ func (s *standby) run(ctx context.Context) {
 		}
 		if permanent(err) {
 			if !logged {
-				s.tables.Log.Info("fold: this node does not delete the rows of dead sessions", "err", err, "hint", hintOf(err))
+				s.tables.Log.Info("fold: this node does not delete the rows of dead sessions",
+					"err", err, "hint", failure.Hint(err))
 			}
 			wait, logged = pace.Jitter(task.DeniedPause), true
 		}

@@ -54,7 +54,8 @@ func (t *trimmer) run(ctx context.Context, works func()) error {
 		works()
 		wait := tick
 		if err != nil {
-			t.tables.Log.Warn("fold: this node can't remove the delete markers of owned rows, so the bucket may grow", "err", err, "hint", hintOf(err))
+			t.tables.Log.Warn("fold: this node can't remove the delete markers of owned rows, so the bucket may grow",
+				"err", err, "hint", failure.Hint(err))
 			t.allowed, wait = false, task.DeniedPause
 		} else if more {
 			continue

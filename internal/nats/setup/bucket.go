@@ -179,12 +179,3 @@ func (e *hinted) Hint() string { return e.hint }
 func refuse(hint, format string, args ...any) error {
 	return &hinted{fmt.Errorf(format, args...), hint}
 }
-
-// hintOf returns the advice of an error, or "".
-func hintOf(err error) string {
-	var h interface{ Hint() string }
-	if errors.As(err, &h) {
-		return h.Hint()
-	}
-	return ""
-}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/fold/failure"
 	"github.com/typedfold/fold/internal/nats/side"
 )
 
@@ -136,7 +137,7 @@ func (b *Bucket) checkSide(ctx context.Context, k side.Kind, want Wanted) (s Str
 	case s.State == Absent && !required:
 		return s, all
 	case err != nil:
-		f := Finding{Level: Note, Subject: s.Name, Topic: "exists", Text: err.Error(), Hint: hintOf(err)}
+		f := Finding{Level: Note, Subject: s.Name, Topic: "exists", Text: err.Error(), Hint: failure.Hint(err)}
 		if required {
 			f.Level = Problem
 		}
@@ -252,6 +253,6 @@ func (f Finding) failed(err error) Finding {
 	} else {
 		f.Text += "; the fix failed: " + err.Error()
 	}
-	f.Hint = cmp.Or(hintOf(err), "remove that cause, and run the command again")
+	f.Hint = cmp.Or(failure.Hint(err), "remove that cause, and run the command again")
 	return f
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/fold/failure"
 	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/runtime/kv"
@@ -58,7 +59,7 @@ func (b *Bucket) Create(ctx context.Context, want Wanted, mirror *jetstream.Stre
 	}
 	switch {
 	case err != nil && len(created) > 0:
-		hint := strings.TrimPrefix(hintOf(err)+"; running this command again creates the rest", "; ")
+		hint := strings.TrimPrefix(failure.Hint(err)+"; running this command again creates the rest", "; ")
 		if p.isNew {
 			hint += "; to start afresh, run: " + b.command("remove")
 		}
@@ -192,7 +193,7 @@ func (b *Bucket) planSides(ctx context.Context, kinds []side.Kind, data *config,
 		case Present:
 			known = append(known, s)
 		case Foreign:
-			return nil, &hinted{err, fmt.Sprintf("give --with without %s; or %s", k.Feature(), hintOf(err))}
+			return nil, &hinted{err, fmt.Sprintf("give --with without %s; or %s", k.Feature(), failure.Hint(err))}
 		default:
 			return nil, b.advised(err)
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/fold/failure"
 	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -68,7 +69,7 @@ func (b *Bucket) dataFindings(ctx context.Context, info *jetstream.StreamInfo) [
 	all := replicaFindings(info)
 	if info.Cluster == nil || info.Cluster.Leader != "" { // Bind waits for a leader
 		if bound, err := natskv.Bind(ctx, b.js, b.name, natskv.BucketConfig{}); errors.Is(err, kv.ErrUnsupported) {
-			all = append(all, b.finding(Problem, "subjects", hintOf(err), "can't be opened: %v", err))
+			all = append(all, b.finding(Problem, "subjects", failure.Hint(err), "can't be opened: %v", err))
 		} else if err != nil {
 			all = append(all, b.unchecked(b.stream, "subjects", err))
 		} else {

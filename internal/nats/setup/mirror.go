@@ -11,6 +11,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/fold/failure"
 	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -88,7 +89,7 @@ func (b *Bucket) checkMirror(ctx context.Context, r *Report, info *jetstream.Str
 		root, _, err = origin.root(ctx, &theirs.Config)
 	}
 	if err != nil {
-		f := Finding{Level: Problem, Subject: b.stream, Topic: "origin", Text: err.Error(), Hint: hintOf(err)}
+		f := Finding{Level: Problem, Subject: b.stream, Topic: "origin", Text: err.Error(), Hint: failure.Hint(err)}
 		if !errors.Is(err, kv.ErrBucketNotFound) {
 			f.Level, f.Text = Unchecked, "the mirror's settings, the roster and the heartbeats: "+f.Text
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/fold/failure"
 	"github.com/typedfold/fold/internal/sys/statuspage"
 )
 
@@ -139,7 +140,7 @@ func (b *Bucket) advice(err error) string {
 	case hasCode(err, codeMaxBytesRequired):
 		return "give a size limit, such as --max-bytes 10MB"
 	}
-	return hintOf(err)
+	return failure.Hint(err)
 }
 
 const (

@@ -10,6 +10,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/fold/failure"
 	"github.com/typedfold/fold/internal/nats/side"
 )
 
@@ -75,7 +76,7 @@ func (b *Bucket) rosterFindings(ctx context.Context, roster *jetstream.StreamInf
 	case !errors.Is(err, side.ErrIncomplete):
 		return []Finding{b.unchecked(name, "complete", err)}
 	}
-	f := Finding{Level: Problem, Subject: name, Topic: "complete", Text: err.Error(), Hint: hintOf(err)}
+	f := Finding{Level: Problem, Subject: name, Topic: "complete", Text: err.Error(), Hint: failure.Hint(err)}
 	if accept {
 		f.done = saying("accepted stream %s as the complete roster", name)
 		f.mend = func(ctx context.Context) error {

@@ -6,11 +6,10 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
-	"strings"
 
 	"github.com/typedfold/fold/internal/sys/disk"
+	"github.com/typedfold/fold/internal/sys/shell"
 )
 
 // DeniedError is a "permission denied" with the owner of the file or folder that is in the way.
@@ -97,14 +96,14 @@ func (e *DeniedError) locate(data []string) (present []string, inData bool) {
 func (e *DeniedError) advise(denied string, data []string) string {
 	const inPod = "; in Kubernetes, set fsGroup and leave out fsGroupChangePolicy"
 	present, inData := e.locate(data)
-	chown := fmt.Sprintf("run `chown -R %d %s` as root", e.self, shellWords(present...))
+	chown := fmt.Sprintf("run `chown -R %d %s` as root", e.self, shell.Words(present...))
 	switch {
 	case e.owner == e.self && e.modeAdmitsOwner():
 		return "the mode allows it, so check the mount, the file's attributes, and policies such as SELinux"
 	case e.owner == e.self && inData:
-		return fmt.Sprintf("run `chmod -R u+rwX %s`", shellWords(present...))
+		return fmt.Sprintf("run `chmod -R u+rwX %s`", shell.Words(present...))
 	case e.owner == e.self:
-		return fmt.Sprintf("run `chmod u+rwX %s`, or choose another path", shellWords(e.path))
+		return fmt.Sprintf("run `chmod u+rwX %s`, or choose another path", shell.Words(e.path))
 	case inData && holdsOtherData(present[0]) && absolute(data[0]) == e.path:
 		return fmt.Sprintf("%s holds other folders; choose a new folder inside it, or run as %v", e.path, e.owner)
 	case inData:
@@ -115,7 +114,7 @@ func (e *DeniedError) advise(denied string, data []string) string {
 			e.owner, e.self, chown) + inPod
 	case len(data) == 1 && within(denied, absolute(data[0])) && isMissing(data[0]):
 		return fmt.Sprintf("run as the owner, %v, or create the folder as root with `install -d -m 700 -o %d %s`",
-			e.owner, e.self, shellWords(absolute(data[0]))) + inPod
+			e.owner, e.self, shell.Words(absolute(data[0]))) + inPod
 	}
 	return fmt.Sprintf("run as %v, who owns %s, or choose a path that %v may use", e.owner, e.path, e.self)
 }
@@ -155,17 +154,4 @@ func ExplainArtifact(err error, dir string) error {
 func isMissing(path string) bool {
 	_, err := os.Lstat(path)
 	return errors.Is(err, fs.ErrNotExist)
-}
-
-var plainWord = regexp.MustCompile(`^[\w/.@+:,=-]+$`)
-
-// shellWords joins paths, and quotes those that a shell would change.
-func shellWords(paths ...string) string {
-	quoted := slices.Clone(paths)
-	for i, path := range paths {
-		if !plainWord.MatchString(path) {
-			quoted[i] = "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
-		}
-	}
-	return strings.Join(quoted, " ")
 }

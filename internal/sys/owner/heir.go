@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 
 	"github.com/typedfold/fold/internal/sys/disk"
+	"github.com/typedfold/fold/internal/sys/shell"
 )
 
 // Heir is the user in whose folder root writes data. That user could not open the data if root kept it.
@@ -37,7 +38,7 @@ func (h *Heir) Give(path string) error {
 	path = absolute(path)
 	if err := h.giveTree(path); err != nil {
 		return fmt.Errorf("give %s to %v: %w; if that user needs it, run `chown -R %d %s`",
-			path, h.User, err, h.User, shellWords(path))
+			path, h.User, err, h.User, shell.Words(path))
 	}
 	return nil
 }

@@ -3,6 +3,8 @@ package shell
 
 import (
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -11,5 +13,21 @@ func Path(path string) string {
 	if abs, err := filepath.Abs(path); err == nil {
 		path = abs
 	}
-	return "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
+	return Quote(path)
+}
+
+// Quote returns text in single quotes, as one word.
+func Quote(text string) string { return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'" }
+
+var plainWord = regexp.MustCompile(`^[\w./:@%+,=-]+$`)
+
+// Words joins words, and quotes those that a shell would change.
+func Words(words ...string) string {
+	quoted := slices.Clone(words)
+	for i, word := range words {
+		if !plainWord.MatchString(word) {
+			quoted[i] = Quote(word)
+		}
+	}
+	return strings.Join(quoted, " ")
 }

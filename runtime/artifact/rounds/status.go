@@ -1,11 +1,13 @@
 package rounds
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"strings"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/failure"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -92,9 +94,5 @@ func hintOf(err error) string {
 	if err == nil {
 		return "another node holds the lease now"
 	}
-	var h interface{ Hint() string }
-	if errors.As(err, &h) && h.Hint() != "" {
-		return h.Hint()
-	}
-	return err.Error()
+	return cmp.Or(failure.Hint(err), err.Error())
 }

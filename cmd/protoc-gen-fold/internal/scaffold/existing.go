@@ -15,6 +15,7 @@ import (
 	"strings"
 
 	"github.com/typedfold/fold/internal/sys/bufconfig"
+	"github.com/typedfold/fold/internal/sys/shell"
 )
 
 // This file adds fold to a repository that has buf files. It changes none of those, and says what to add to them.
@@ -267,17 +268,7 @@ func shown(path string) string {
 // typed returns a go command that works on the directory, as the user would type it.
 func (p project) typed(command string) string {
 	if dir := shown(p.dir); dir != "." {
-		return command + " -C " + shellWord(dir)
+		return command + " -C " + shell.Words(dir)
 	}
 	return command
-}
-
-var plainWord = regexp.MustCompile(`^[-\w./]+$`)
-
-// shellWord quotes a path for a shell, if it needs that.
-func shellWord(path string) string {
-	if plainWord.MatchString(path) {
-		return path
-	}
-	return "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
 }

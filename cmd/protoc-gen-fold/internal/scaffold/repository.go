@@ -11,6 +11,7 @@ import (
 	"go.yaml.in/yaml/v4"
 
 	"github.com/typedfold/fold/internal/sys/bufconfig"
+	"github.com/typedfold/fold/internal/sys/shell"
 	"github.com/typedfold/fold/internal/sys/textin"
 )
 
@@ -194,7 +195,7 @@ func (r *repository) checkVersions() error {
 		}
 	}
 	if file := r.template.file; isBeta(file) {
-		flags := "--buf-gen-yaml " + shellWord(filepath.Base(file))
+		flags := "--buf-gen-yaml " + shell.Words(filepath.Base(file))
 		return fmt.Errorf(refusal, shown(file), migrateIn(filepath.Dir(file), flags))
 	}
 	return nil
@@ -206,7 +207,7 @@ func migrateIn(dir, flags string) string {
 	if shown(dir) == "." {
 		return command
 	}
-	return fmt.Sprintf("(cd %s && %s)", shellWord(shown(dir)), command)
+	return fmt.Sprintf("(cd %s && %s)", shell.Words(shown(dir)), command)
 }
 
 // workspace returns the folder that buf takes as its input.

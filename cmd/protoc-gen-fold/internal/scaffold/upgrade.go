@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/typedfold/fold/internal/sys/bufconfig"
+	"github.com/typedfold/fold/internal/sys/shell"
 )
 
 // upgrade keeps a repository building while fold's requirements raise its own.
@@ -94,7 +95,7 @@ func (u *upgrade) findWorkspace(p project) error {
 			return u.save(file)
 		}
 	}
-	u.notes += fmt.Sprintf("%s lacks this module, so run: go work use %s\n\n", shown(file), shellWord(shown(p.dir)))
+	u.notes += fmt.Sprintf("%s lacks this module, so run: go work use %s\n\n", shown(file), shell.Words(shown(p.dir)))
 	return nil
 }
 

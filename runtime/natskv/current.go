@@ -194,8 +194,8 @@ func (b *Bucket) expectation(read keyRead) nats.Header {
 
 // provesKeys reports whether a marker can expect the revision of another key, which needs nats-server 2.11.
 func (b *Bucket) provesKeys() bool {
-	return b.takesMarkers() &&
-		jsclient.LevelOfVersion(b.stream.Settings.Load().Config.Metadata[jsclient.MetaVersion]) >= jsclient.LevelMessageTTL
+	version := b.stream.Settings.Load().Config.Metadata[jsclient.MetaVersion]
+	return b.takesMarkers() && jsclient.LevelOfVersion(version) >= jsclient.LevelMessageTTL
 }
 
 func unconfirmed(op, key string, err error) error {

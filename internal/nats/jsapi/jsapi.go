@@ -10,6 +10,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/sys/shell"
 )
 
 // The codes of the status messages that a reader acts on.
@@ -61,7 +63,7 @@ func Flags(apiPrefix string) []string {
 		return nil
 	}
 	if !plainWord.MatchString(word) {
-		word = "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
+		word = shell.Quote(word)
 	}
 	return []string{"--js-api-prefix", word}
 }

@@ -5,6 +5,8 @@ import (
 	"fmt"
 
 	"github.com/typedfold/fold/runtime/kv"
+
+	"google.golang.org/protobuf/encoding/protowire"
 )
 
 // Record is a stored value in SpaceData or SpaceAccepted. Value aliases the parsed bytes.
@@ -32,10 +34,10 @@ const (
 func RecordSize(u *kv.Update) int {
 	n := 1 + u.Version.Len() + len(u.Value)
 	if u.UnixNano > 0 {
-		n += uvarintLen(uint64(u.UnixNano))
+		n += protowire.SizeVarint(uint64(u.UnixNano))
 	}
 	if u.ContentType != "" {
-		n += uvarintLen(uint64(len(u.ContentType))) + len(u.ContentType)
+		n += protowire.SizeVarint(uint64(len(u.ContentType))) + len(u.ContentType)
 	}
 	return n
 }
@@ -95,13 +97,4 @@ func ParseRecord(b []byte) (Record, error) {
 	}
 	r.Value = b
 	return r, nil
-}
-
-func uvarintLen(x uint64) int {
-	n := 1
-	for x >= 0x80 {
-		x >>= 7
-		n++
-	}
-	return n
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/failure"
 	"github.com/typedfold/fold/internal/fold/settle"
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/runtime/kv"
@@ -237,6 +238,6 @@ func (f *Follower) attemptDone(err error) {
 		fn(err, n)
 	}
 	if n <= f.cfg.Limits.MaxFailures || n%logFailureEvery == 0 {
-		f.cfg.Logger.Warn("fold: flush failed", "failures", n, "err", err, "hint", hintOf(err))
+		f.cfg.Logger.Warn("fold: flush failed", "failures", n, "err", err, "hint", failure.Hint(err))
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"strconv"
 
 	"github.com/typedfold/fold/internal/capability"
+	"github.com/typedfold/fold/internal/fold/failure"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/sys/backoff"
@@ -130,7 +131,7 @@ func (e *lostBucketError) Hint() string { return e.hint }
 // goroutine may call it.
 func (f *Follower) ExplainLostBucket(err error) error {
 	followed := f.cfg.Store != nil && f.cfg.Deriver == nil && f.log.getIdentity().CreatedUnixNano != 0
-	if !followed || !errors.Is(err, kv.ErrBucketNotFound) || hintOf(err) != "" {
+	if !followed || !errors.Is(err, kv.ErrBucketNotFound) || failure.Hint(err) != "" {
 		return err
 	}
 	if f.cfg.CreateBucket != nil && f.allTransient() { // the fold is about to create it

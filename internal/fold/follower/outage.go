@@ -110,12 +110,3 @@ func (f *Follower) warnOfOutage(what string, err error, attrs ...any) {
 	}
 	f.cfg.Logger.Warn("fold: "+what, append([]any{"err", err}, attrs...)...)
 }
-
-// hintOf returns an error's advice for the operator, or "".
-func hintOf(err error) string {
-	var h interface{ Hint() string }
-	if !errors.As(err, &h) {
-		return ""
-	}
-	return h.Hint()
-}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/fold/failure"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
@@ -94,7 +95,7 @@ func (f *Follower) refused(ev repairRefused) {
 		keepReport(&f.draft.Repair, ev.report, f.cfg.Events.RepairDone)
 	} else {
 		f.logReport(&f.draft.Repair, ev.report, f.cfg.Events.RepairDone, "repair", ev.err)
-		f.cfg.Logger.Error("fold: stopped", "cursor", f.draft.Cursor.String(), "err", ev.err, "hint", hintOf(ev.err))
+		f.cfg.Logger.Error("fold: stopped", "cursor", f.draft.Cursor.String(), "err", ev.err, "hint", failure.Hint(ev.err))
 	}
 	f.draft.Err, f.draft.refusedPermit = ev.err, ev.permit
 	f.draft.noteLogChange(ev.err)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/capability"
+	"github.com/typedfold/fold/internal/fold/failure"
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/nats/outage"
 	"github.com/typedfold/fold/internal/store/layout"
@@ -296,7 +297,7 @@ func (f *Follower) logReport(latest **repair.Report, r *repair.Report, callback 
 	case latest == &f.draft.Audit && f.auditInterrupted(err):
 		f.cfg.Logger.Debug("fold: audit interrupted", "report", r)
 	case err != nil:
-		f.cfg.Logger.Error("fold: "+what+" failed", "report", r, "hint", hintOf(err))
+		f.cfg.Logger.Error("fold: "+what+" failed", "report", r, "hint", failure.Hint(err))
 	case r.Cause == causeOverwritten:
 		f.cfg.Logger.Info("fold: the keys were written again while this node was away; reading their values", "keys", r.Listed)
 	case latest == &f.draft.Audit && r.Deleted+r.Put+r.Unconfirmed == 0: // Status has the whole report

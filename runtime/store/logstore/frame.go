@@ -4,10 +4,11 @@ import (
 	"encoding/binary"
 	"fmt"
 	"hash/crc32"
-	"math/bits"
 
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
+
+	"google.golang.org/protobuf/encoding/protowire"
 )
 
 const (
@@ -174,10 +175,8 @@ func appendPutHead(dst []byte, key, value int) []byte {
 
 // putSize returns the encoded size of a put record. Live data is measured with it.
 func putSize(key, value int) int64 {
-	return int64(1 + uvarintLen(key) + uvarintLen(value) + key + value)
+	return int64(1 + protowire.SizeBytes(key) + protowire.SizeBytes(value))
 }
-
-func uvarintLen(x int) int { return (bits.Len64(uint64(x)|1) + 6) / 7 }
 
 // frameSink receives the records of a payload. It must not retain the bytes.
 type frameSink interface {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/typedfold/fold/internal/capability"
 	"github.com/typedfold/fold/internal/store/erase"
+	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -210,7 +211,7 @@ func (p *pass) await(ctx context.Context, met func(*pebble.Metrics) (bool, error
 		if time.Since(began) > readerWait {
 			return errReader
 		}
-		if !sleep(ctx, readerPoll) {
+		if backoff.Sleep(ctx, readerPoll) != nil {
 			return ctx.Err()
 		}
 	}

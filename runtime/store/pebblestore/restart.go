@@ -7,6 +7,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -50,7 +51,7 @@ func (s *Store) releaseCompactions() error {
 // endHeadStart starts the compactions once headStart has passed, unless something else has.
 func (s *Store) endHeadStart(ctx context.Context) {
 	starting := &s.compactions.starting
-	if starting.Load() && sleep(ctx, headStart) && starting.Swap(false) {
+	if starting.Load() && backoff.Sleep(ctx, headStart) == nil && starting.Swap(false) {
 		_ = s.startCompactions() // the next Apply reports a failure
 	}
 }

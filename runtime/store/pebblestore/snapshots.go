@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/typedfold/fold/internal/sys/backoff"
 )
 
 // releaseEvery is how long a snapshot may stay open in Pebble after its Close, on a healthy disk.
@@ -57,7 +59,7 @@ func (s *snapshots) releaseLoop(ctx context.Context, log *logger) {
 		case <-s.wake:
 		case <-ctx.Done():
 		}
-		more = sleep(ctx, releaseEvery)
+		more = backoff.Sleep(ctx, releaseEvery) == nil
 		if log.guard(s.release) != nil {
 			return // poisoned
 		}
@@ -73,14 +75,4 @@ func (s *snapshots) release() error {
 		return nil
 	}
 	return snap.Close()
-}
-
-// sleep waits for d, and returns false if ctx is done first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }

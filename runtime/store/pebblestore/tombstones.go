@@ -10,6 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
+	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -65,7 +66,7 @@ func (t *tombstones) askForCheck() {
 func (t *tombstones) awaitCheck(ctx context.Context) bool {
 	select {
 	case <-t.grown:
-		return sleep(ctx, compactEvery)
+		return backoff.Sleep(ctx, compactEvery) == nil
 	case <-ctx.Done():
 		return false
 	}
@@ -135,7 +136,7 @@ func (s *Store) compactLoop(ctx context.Context) {
 		}
 		took := min(time.Since(began), longestCompaction)
 		enough = max(minWaste, int(took.Microseconds())) // rare reads are not worth long compactions
-		sleep(ctx, compactRest*took)
+		_ = backoff.Sleep(ctx, compactRest*took)
 	}
 }
 

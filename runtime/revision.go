@@ -95,15 +95,15 @@ func (f *Fold) checkLog(m logMark) error {
 
 // hasLeft reports whether m marks an earlier log, and all rows of the fold are from the bucket's. Only then is a write
 // at m a conflict. Until then a caller that reads again could get the same revision, and would spin. f may be nil.
-func (f *Fold) hasLeft(m logMark) bool {
+func hasLeft(f *Fold, m logMark) bool {
 	logs := f.logs()
 	return f != nil && m.isSet() && m.number != logs.Bucket && logs.Rows == logs.Bucket
 }
 
 // checkRow is checkLog for a write that expects a revision of a key. Its conflict describes the fold's row.
-func (f *Fold) checkRow(key string, at revision) error {
+func checkRow(f *Fold, key string, at revision) error {
 	err := f.checkLog(at.log)
-	if err == nil || !f.hasLeft(at.log) {
+	if err == nil || !hasLeft(f, at.log) {
 		return err
 	}
 	row, exists, unreadable := store.RowHeader(f.store, key)
@@ -114,9 +114,9 @@ func (f *Fold) checkRow(key string, at revision) error {
 }
 
 // checkMatch is checkLog for the Match of a batch.
-func (f *Fold) checkMatch(at revision) error {
+func checkMatch(f *Fold, at revision) error {
 	err := f.checkLog(at.log)
-	if err == nil || !f.hasLeft(at.log) {
+	if err == nil || !hasLeft(f, at.log) {
 		return err
 	}
 	return logConflict{err, &MatchError{Bucket: f.bucket, Want: at.seq, Got: f.store.Cursor().Revision()}}
@@ -124,9 +124,9 @@ func (f *Fold) checkMatch(at revision) error {
 
 // planConflict is for the final error of a plan that was made in log. The checks of its writes must return no conflict,
 // since the plan would then compare the revisions of two logs, and try again.
-func (f *Fold) planConflict(log logMark, err error) error {
+func planConflict(f *Fold, log logMark, err error) error {
 	logChanged := errors.Is(err, kv.ErrLogReplaced) || errors.Is(err, kv.ErrLogRewound)
-	if logChanged && f.hasLeft(log) {
+	if logChanged && hasLeft(f, log) {
 		return logConflict{err, kv.ErrConflict}
 	}
 	return err
@@ -206,7 +206,7 @@ func (w *writer) expect(key string, k, at anyKey, rev revision) (kv.Version, err
 	if rev.seq == 0 || reflect.TypeOf(at) != reflect.TypeOf(k) || !w.desc.sameKey(k, at) {
 		return kv.Version{}, w.desc.revError(w.name(), k, at, rev)
 	}
-	if err := w.fold().checkRow(key, w.marked(rev)); err != nil {
+	if err := checkRow(w.fold(), key, w.marked(rev)); err != nil {
 		return kv.Version{}, fmt.Errorf("write %s at revision %d: %w", w.name(), rev.seq, err)
 	}
 	return kv.Revision(rev.seq), nil

@@ -66,7 +66,8 @@ func (r *distantRow) Update(
 	if r.updates.Add(1) == 1 && r.stored != nil {
 		err = r.stored()
 	}
-	if time.Sleep(turnTrip / 2); ctx.Err() != nil {
+	time.Sleep(turnTrip / 2)
+	if ctx.Err() != nil {
 		err = kv.ErrOutcomeUnknown
 	}
 	return version, err

@@ -95,7 +95,8 @@ func (f *Follower) refused(ev repairRefused) {
 		keepReport(&f.draft.Repair, ev.report, f.cfg.Events.RepairDone)
 	} else {
 		f.logReport(&f.draft.Repair, ev.report, f.cfg.Events.RepairDone, "repair", ev.err)
-		f.cfg.Logger.Error("fold: stopped", "cursor", f.draft.Cursor.String(), "err", ev.err, "hint", failure.Hint(ev.err))
+		f.cfg.Logger.Error("fold: stopped", "cursor", f.draft.Cursor.String(), "err", ev.err,
+			"hint", failure.Hint(ev.err))
 	}
 	f.draft.Err, f.draft.refusedPermit = ev.err, ev.permit
 	f.draft.noteLogChange(ev.err)

@@ -319,7 +319,8 @@ func (r *Relay) carry(from, to net.Conn, way direction, system *atomic.Bool) {
 				watched = r.watch(watched, p.bytes)
 				if rewrite := r.rewrite.Load(); rewrite != nil {
 					p.bytes = slices.Concat(kept, p.bytes)
-					if end := len(p.bytes) - (*rewrite)(p.bytes); err == nil {
+					end := len(p.bytes) - (*rewrite)(p.bytes)
+					if err == nil {
 						p.bytes, kept = p.bytes[:end], p.bytes[end:]
 					}
 				}

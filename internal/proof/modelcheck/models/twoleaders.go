@@ -278,7 +278,8 @@ func (w *tlWorld) begin(s *tlState, n uint8) {
 	if w.deduplicates {
 		s.write.Window = tlWindow
 	}
-	if s.write.After = uint64(n); !w.fenced {
+	s.write.After = uint64(n)
+	if !w.fenced {
 		s.write.Guarded = s.write.Window
 	}
 	if !w.creates {

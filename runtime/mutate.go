@@ -73,6 +73,7 @@ func (w *writer) tryMutate(ctx context.Context, k anyKey, log logMark, f mutateF
 		if !errors.Is(err, kv.ErrConflict) {
 			return nil, 0, err
 		}
+		caller.Lost()
 		call.mustRead = true
 		if call.run > 0 { // a read might have shown the change, so this costs no attempt
 			continue

@@ -28,6 +28,8 @@ const (
 	// longestRun limits the writes that follow each other without a read. Another process needs a round trip between
 	// its read and its write, so it can only win in the gap that a read leaves.
 	longestRun = 10
+	// sharedRun is that limit for sharedFor after another process has written the key.
+	sharedRun, sharedFor = 2, 10 * time.Second
 )
 
 var errTurnTooLate = fmt.Errorf("too little time is left for the write: %w", context.DeadlineExceeded)
@@ -76,6 +78,8 @@ type queue struct {
 	// written is what the last turn has handed on, or nil. pace is how long the latest acknowledged write took.
 	written *Written
 	pace    time.Duration
+	// lostAt is when a caller last lost a race.
+	lostAt time.Time
 }
 
 // Caller is one call of Mutate. It is not safe for concurrent use.
@@ -176,6 +180,13 @@ func (c *Caller) needs(queued, deadline time.Time) time.Duration {
 	return max(min(ample, had/2), had/10, least)
 }
 
+// Lost records that another writer has changed the key, so that the turns leave it more gaps.
+func (c *Caller) Lost() {
+	c.t.mu.Lock()
+	defer c.t.mu.Unlock()
+	c.q.lostAt = time.Now()
+}
+
 // Pass ends the caller's turn. written is its own write, or what Take has returned if it has sent nothing.
 func (c *Caller) Pass(written *Written) {
 	c.t.mu.Lock()
@@ -183,7 +194,11 @@ func (c *Caller) Pass(written *Written) {
 	if written != nil && written != c.q.written {
 		c.q.pace = time.Since(c.since)
 	}
-	if written != nil && written.Run >= longestRun {
+	limit := longestRun
+	if time.Since(c.q.lostAt) < sharedFor {
+		limit = sharedRun
+	}
+	if written != nil && written.Run >= limit {
 		written = nil
 	}
 	c.q.remove(c, written)

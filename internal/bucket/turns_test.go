@@ -133,3 +133,21 @@ func TestAHolderKeepsItsTurnWhileItSettlesALostReply(t *testing.T) {
 		}
 	})
 }
+
+func TestTurnsLeaveMoreGapsAfterALostRace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for after, wantHanded := range map[time.Duration]bool{0: false, sharedFor: true} {
+			var turns Turns
+			holder, next := turns.Join("k"), turns.Join("k")
+			if _, _, err := holder.Take(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			holder.Lost()
+			time.Sleep(after)
+			holder.Pass(&Written{Run: sharedRun})
+			if handed, _, err := next.Take(t.Context()); err != nil || (handed != nil) != wantHanded {
+				t.Errorf("%v after a lost race: got the entry %v (%v), want one: %v", after, handed, err, wantHanded)
+			}
+		}
+	})
+}

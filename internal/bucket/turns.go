@@ -28,8 +28,8 @@ const (
 	// longestRun limits the writes that follow each other without a read. Another process needs a round trip between
 	// its read and its write, so it can only win in the gap that a read leaves.
 	longestRun = 10
-	// sharedRun is that limit for sharedFor after another process has written the key.
-	sharedRun, sharedFor = 2, 10 * time.Second
+	// sharedFor is how long every turn reads after another process has written the key.
+	sharedFor = 10 * time.Second
 )
 
 var errTurnTooLate = fmt.Errorf("too little time is left for the write: %w", context.DeadlineExceeded)
@@ -194,11 +194,8 @@ func (c *Caller) Pass(written *Written) {
 	if written != nil && written != c.q.written {
 		c.q.pace = time.Since(c.since)
 	}
-	limit := longestRun
-	if time.Since(c.q.lostAt) < sharedFor {
-		limit = sharedRun
-	}
-	if written != nil && written.Run >= limit {
+	isShared := time.Since(c.q.lostAt) < sharedFor
+	if written != nil && (isShared || written.Run >= longestRun) {
 		written = nil
 	}
 	c.q.remove(c, written)

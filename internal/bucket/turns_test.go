@@ -144,7 +144,7 @@ func TestTurnsLeaveMoreGapsAfterALostRace(t *testing.T) {
 			}
 			holder.Lost()
 			time.Sleep(after)
-			holder.Pass(&Written{Run: sharedRun})
+			holder.Pass(&Written{Run: 1})
 			if handed, _, err := next.Take(t.Context()); err != nil || (handed != nil) != wantHanded {
 				t.Errorf("%v after a lost race: got the entry %v (%v), want one: %v", after, handed, err, wantHanded)
 			}

@@ -54,6 +54,7 @@ func TestANodeInMemoryKeepsItsRowsUntilANewBucketHasOneOfThem(t *testing.T) {
 		log.Set("note.a3", "not JSON")
 		expect("a rejected value", true)
 		writer := open()
+		//lint:ignore SA1019 it returns only once the session has begun
 		session := testkit.Value(writer.OpenSession(ctx, time.Minute, nil))
 		testkit.Value(writer.With(session).Note.Put(ctx, &ownedv1.Note{Id: "a4"}))
 		expect("a session's row", true)

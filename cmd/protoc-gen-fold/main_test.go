@@ -58,7 +58,7 @@ func buf(t *testing.T, args ...string) (string, error) {
 }
 
 // comparedElsewhere are the folders that have a test or a buf template of their own. See make checkgenerate.
-var comparedElsewhere = []string{"testdata", "validatetest", "tunnel"}
+var comparedElsewhere = []string{"testdata", "validatetest", "tunnel", "examples/flags"}
 
 // generated reads all generated Go files in folders named gen, into which buf.gen.yaml writes; test data has its own test.
 func generated(t *testing.T, dir string) map[string]string {
@@ -69,7 +69,8 @@ func generated(t *testing.T, dir string) map[string]string {
 			return err
 		}
 		hidden := strings.HasPrefix(d.Name(), ".") && path != dir
-		if d.IsDir() && (hidden || slices.Contains(comparedElsewhere, d.Name())) {
+		endsIn := func(folder string) bool { return strings.HasSuffix(filepath.ToSlash(path), "/"+folder) }
+		if d.IsDir() && (hidden || slices.ContainsFunc(comparedElsewhere, endsIn)) {
 			return filepath.SkipDir
 		}
 		rel, _ := filepath.Rel(dir, path)

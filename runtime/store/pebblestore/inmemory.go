@@ -1,12 +1,12 @@
 package pebblestore
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
-	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2/objstorage/objstorageprovider"
 	"github.com/cockroachdb/pebble/v2/sstable"
@@ -57,58 +57,16 @@ func (s *Store) iterInMemory(view *blockmap.View, o store.IterOptions) (store.It
 		return nil, err
 	}
 	it, _ := view.Iter(o) // never fails
-	return &memoryIterator{it, &s.refs}, nil
+	return &Iterator{store: s, inMemory: it}, nil
 }
 
-// memoryIterator keeps the store open.
-type memoryIterator struct {
-	store.Iterator
-	refs *refs // nil after Close
-}
-
-func (i *memoryIterator) Close() error {
-	if i.refs != nil {
-		i.refs.release()
-		i.refs = nil
+// keyBeforeInMemory is KeyBefore for a store in memory, which keeps no deleted keys.
+func (i *Iterator) keyBeforeInMemory(k []byte) (key []byte, exists bool) {
+	exists = i.inMemory.SeekTo(k)
+	if exists && bytes.Equal(i.inMemory.Key(), k) {
+		exists = i.inMemory.Next()
 	}
-	return i.Iterator.Close()
-}
-
-type memorySnapshot struct {
-	store  *Store
-	cursor kv.Cursor
-	view   atomic.Pointer[blockmap.View] // nil after Close
-}
-
-// snapshotInMemory takes over the caller's reference.
-func (s *Store) snapshotInMemory() store.Snapshot {
-	view := s.inMemory.View()
-	snap := &memorySnapshot{store: s, cursor: view.Cursor()}
-	snap.view.Store(view)
-	return snap
-}
-
-func (s *memorySnapshot) Cursor() kv.Cursor { return s.cursor }
-
-func (s *memorySnapshot) Get(key []byte, v *store.Value) (bool, error) {
-	if view := s.view.Load(); view != nil {
-		return view.Get(key, v)
-	}
-	return false, store.ErrClosed
-}
-
-func (s *memorySnapshot) Iter(o store.IterOptions) (store.Iterator, error) {
-	if view := s.view.Load(); view != nil {
-		return s.store.iterInMemory(view, o)
-	}
-	return nil, store.ErrClosed
-}
-
-func (s *memorySnapshot) Close() error {
-	if s.view.Swap(nil) != nil {
-		s.store.refs.release()
-	}
-	return nil
+	return i.inMemory.Key(), exists
 }
 
 // exportTableBytes is the size of an exported table. It suits a node with a small budget.

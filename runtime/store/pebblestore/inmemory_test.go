@@ -74,3 +74,21 @@ func TestAStoreInMemoryClosesAfterItsReaders(t *testing.T) {
 		t.Errorf("the cursor is %v and the durable one %v, want 1 and none", s.Cursor(), s.Durable())
 	}
 }
+
+// A wrapper embeds these types, and calls all their methods.
+func TestAStoreInMemoryReturnsTheTypesOfOneOnADisk(t *testing.T) {
+	s := mustOpen(t, "", Options{InMemory: true})
+	b := &store.Batch{Ops: []store.Op{{Key: []byte("i2")}, {Key: []byte("i4")}}}
+	testkit.Must(t, s.Apply(t.Context(), b, kv.CursorAt(1)))
+	snap := testkit.Value(s.Snapshot()).(*Snapshot)
+	it := testkit.Value(snap.Iter(store.IterOptions{Reverse: true})).(*Iterator)
+	for key, want := range map[string]string{"i1": "", "i2": "", "i3": "i2", "i4": "i2", "i5": "i4"} {
+		if got, exists := it.KeyBefore([]byte(key)); string(got) != want || exists != (want != "") {
+			t.Errorf("KeyBefore(%q) = %q, %v, want %q", key, got, exists, want)
+		}
+	}
+	testkit.Must(t, errors.Join(it.Close(), snap.Close()))
+	if _, err := snap.Get([]byte("i2"), new(store.Value)); !errors.Is(err, store.ErrClosed) {
+		t.Errorf("Get of a closed snapshot returns %v, want ErrClosed", err)
+	}
+}

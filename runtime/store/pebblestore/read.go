@@ -8,6 +8,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/typedfold/fold/internal/capability"
+	"github.com/typedfold/fold/internal/store/blockmap"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -26,7 +27,10 @@ func (s *Store) Snapshot() (store.Snapshot, error) {
 		return nil, err
 	}
 	if s.inMemory != nil {
-		return s.snapshotInMemory(), nil
+		view := s.inMemory.View()
+		snap := &Snapshot{store: s, cursor: view.Cursor()}
+		snap.view.Store(view)
+		return snap, nil
 	}
 	s.mu.Lock()
 	at := s.applied
@@ -51,11 +55,16 @@ type Snapshot struct {
 	n      uint64 // it has at least the batches up to this one
 	cursor kv.Cursor
 	closed atomic.Bool
+	// view takes the place of snap in a store in memory. Close clears it after it has set closed.
+	view atomic.Pointer[blockmap.View]
 	groupHolder
 }
 
 // Get fills v with the value of key in the snapshot.
 func (s *Snapshot) Get(key []byte, v *store.Value) (bool, error) {
+	if view := s.view.Load(); view != nil {
+		return view.Get(key, v)
+	}
 	if s.closed.Load() {
 		return false, store.ErrClosed
 	}
@@ -67,6 +76,9 @@ func (s *Snapshot) Get(key []byte, v *store.Value) (bool, error) {
 
 // Iter opens an iterator over the view.
 func (s *Snapshot) Iter(o store.IterOptions) (store.Iterator, error) {
+	if view := s.view.Load(); view != nil {
+		return s.store.iterInMemory(view, o)
+	}
 	if s.closed.Load() {
 		return nil, store.ErrClosed
 	}
@@ -81,9 +93,11 @@ func (s *Snapshot) Close() error {
 	if s.closed.Swap(true) {
 		return nil
 	}
-	err := s.store.snapshots.close(s.snap)
-	s.store.refs.release()
-	return err
+	defer s.store.refs.release()
+	if s.view.Swap(nil) != nil {
+		return nil
+	}
+	return s.store.snapshots.close(s.snap)
 }
 
 // get reads from Pebble. It uses an iterator because Pebble's Get ignores the filters of the last level.
@@ -137,10 +151,15 @@ type Iterator struct {
 	seek    []byte
 	nearest nearest
 	started bool
+	// inMemory takes the place of it in a store in memory.
+	inMemory store.Iterator
 }
 
 // Next moves to the next key, or the first key on the first call.
 func (i *Iterator) Next() bool {
+	if i.inMemory != nil {
+		return i.inMemory.Next()
+	}
 	started := i.started
 	i.started = true
 	switch {
@@ -156,6 +175,9 @@ func (i *Iterator) Next() bool {
 
 // SeekTo moves to the first key at or past k in the iteration's direction.
 func (i *Iterator) SeekTo(k []byte) bool {
+	if i.inMemory != nil {
+		return i.inMemory.SeekTo(k)
+	}
 	i.started = true
 	if !i.options.Reverse {
 		return i.it.SeekGE(k)
@@ -165,10 +187,18 @@ func (i *Iterator) SeekTo(k []byte) bool {
 }
 
 // Key returns the current key, which is valid until the iterator moves.
-func (i *Iterator) Key() []byte { return i.it.Key() }
+func (i *Iterator) Key() []byte {
+	if i.inMemory != nil {
+		return i.inMemory.Key()
+	}
+	return i.it.Key()
+}
 
 // Value returns the current value, which is valid until the iterator moves.
 func (i *Iterator) Value() ([]byte, error) {
+	if i.inMemory != nil {
+		return i.inMemory.Value()
+	}
 	v, err := i.it.ValueAndErr()
 	if err != nil {
 		return nil, readError("iter", err)
@@ -178,6 +208,9 @@ func (i *Iterator) Value() ([]byte, error) {
 
 // Err returns the error that ended the iteration, if any.
 func (i *Iterator) Err() error {
+	if i.inMemory != nil {
+		return i.inMemory.Err()
+	}
 	if err := i.it.Error(); err != nil {
 		return readError("iter", err)
 	}
@@ -189,9 +222,12 @@ func (i *Iterator) Close() error {
 	if i.store == nil {
 		return nil
 	}
-	i.store.tombstones.countSteps(i.it, i.options)
-	err := nameFile(i.it.Close())
-	i.store.refs.release()
+	s := i.store
 	i.store = nil
-	return err
+	defer s.refs.release()
+	if i.inMemory != nil {
+		return i.inMemory.Close()
+	}
+	s.tombstones.countSteps(i.it, i.options)
+	return nameFile(i.it.Close())
 }

@@ -160,6 +160,9 @@ func (n *nearest) visit(key []byte) (skip bool) {
 // true, the key may have been deleted; in return, the call does not step over deleted keys. The key is valid until the next call, and
 // Next needs a SeekTo first. It is for the reverse iterators of a fold's indexes.
 func (i *Iterator) KeyBefore(k []byte) (key []byte, exists bool) {
+	if i.inMemory != nil {
+		return i.keyBeforeInMemory(k)
+	}
 	n := &i.nearest
 	n.seeking, n.limit[0] = true, 0
 	switch i.it.SeekLTWithLimit(k, n.limit[:]) {

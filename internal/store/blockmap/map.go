@@ -126,6 +126,9 @@ func (m *Map) rewrite(c changes) (int, error) {
 	m.merged = entries
 	changed = min(changed+int(b.changed), blockBytes)
 	compress := b.compressed || changed >= retryBytes
+	if compress { // also if the map is too small for it, or withValue would never apply again
+		changed = 0
+	}
 	for len(entries) > 0 {
 		n, taken := cut(entries, size)
 		m.add(entries[:n], compress, changed)
@@ -153,7 +156,7 @@ func (m *Map) add(entries []entry, compress bool, changed int) {
 	m.encoded = encode(m.encoded, entries)
 	b := block{first: bytes.Clone(entries[0].key), data: m.encoded, changed: int32(changed)}
 	if compress && m.memory+len(b.data) >= compressFrom {
-		m.packed, b.changed = snappy.Encode(m.packed[:cap(m.packed)], b.data), 0
+		m.packed = snappy.Encode(m.packed[:cap(m.packed)], b.data)
 		percent := compressedPercent
 		if m.memory >= largeFrom {
 			percent = largePercent

@@ -127,3 +127,28 @@ func TestRepetitiveEntriesTakeLittleMemory(t *testing.T) {
 		}
 	}
 }
+
+func TestASmallMapReplacesAValueWithoutDecodingItsBlock(t *testing.T) {
+	m, b, value := New(), new(store.Batch), make([]byte, 100)
+	for i := range 300 {
+		b.Ops = append(b.Ops, store.Op{Key: fmt.Append(nil, "d", i), Value: value})
+	}
+	testkit.Must(t, m.Apply(b, kv.CursorAt(1)))
+	key := []byte("d7")
+	if got, ok := m.blocks.atOrBefore(key).withValue(entry{key, value}); !ok {
+		t.Errorf("withValue declines a new block, which counts %d changed bytes, want 0", got.changed)
+	}
+}
+
+func TestOnlyALargeMapCompressesForASmallSaving(t *testing.T) {
+	op := store.Op{Key: []byte("da"), Value: make([]byte, 2*blockBytes)}
+	testkit.Value(rand.NewChaCha8([32]byte{}).Read(op.Value[len(op.Value)/4:]))
+	for memory, want := range map[int]bool{compressFrom: false, largeFrom: true} {
+		m := New()
+		m.memory = memory
+		testkit.Must(t, m.Apply(&store.Batch{Ops: []store.Op{op}}, kv.CursorAt(1)))
+		if got := m.blocks.atOrBefore(op.Key).compressed; got != want {
+			t.Errorf("in a map of %d bytes, compressed is %v for a saving of a quarter, want %v", memory, got, want)
+		}
+	}
+}

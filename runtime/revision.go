@@ -110,7 +110,8 @@ func checkRow(f *Fold, key string, at revision) error {
 	if unreadable != nil {
 		return err
 	}
-	return logConflict{err, &ConflictError{Key: key, Expected: kv.Revision(at.seq), Current: row.Version, Gone: !exists}}
+	conflict := &ConflictError{Key: key, Expected: kv.Revision(at.seq), Current: row.Version, Gone: !exists}
+	return logConflict{err, conflict}
 }
 
 // checkMatch is checkLog for the Match of a batch.

@@ -73,7 +73,8 @@ func TestReadIntoHead(t *testing.T) {
 	w.ok(t, "", "create", addr)
 	w.ok(t, strings.Repeat(strings.Repeat("x", 1000)+"\n", 2000), "append", addr)
 	for _, verb := range []string{"read", "read --json", "tail -f -n 2000"} {
-		if got := runShell(t, "{ nova "+verb+" "+addr+" --server "+w.env["NOVA_SERVER"]+"; echo $? >&2; } | head -n 1 >/dev/null"); got != "0\n" {
+		command := "nova " + verb + " " + addr + " --server " + w.env["NOVA_SERVER"]
+		if got := runShell(t, "{ "+command+"; echo $? >&2; } | head -n 1 >/dev/null"); got != "0\n" {
 			t.Errorf("%s: %q", verb, got)
 		}
 	}

@@ -16,7 +16,8 @@ const largeBytes = 1024
 // The zero value is empty, and it is safe for concurrent use.
 type LargeKeys struct{ bitmap atomic.Pointer[string] }
 
-// LargeKeysOwner is embedded by a bucket, for [LargeKeysOf].
+// LargeKeysOwner holds a bucket's set of large keys. A bucket embeds it, so that [LargeKeysOf] can find the set without
+// an exported method.
 type LargeKeysOwner struct{ keys LargeKeys }
 
 func (o *LargeKeysOwner) largeKeys() *LargeKeys { return &o.keys }

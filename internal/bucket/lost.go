@@ -19,7 +19,8 @@ import "time"
 //
 // An attempt that expected revision 9 would create the row a second time. So the marker must be older than the write.
 
-// Lost is the result of an attempt that was sent and got no reply. Expected is as in [Refused].
+// Lost reports that a write was sent but not acknowledged, so the server may have stored it. Expected is the revision
+// that its compare-and-swap required, or 0 for a create.
 type Lost struct{ Expected uint64 }
 
 func (r Lost) applyTo(w *Write, _ time.Duration) {

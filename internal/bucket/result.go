@@ -17,7 +17,7 @@ type Stored struct{ Revision uint64 }
 
 func (r Stored) applyTo(w *Write, _ time.Duration) { w.stored = r.Revision }
 
-// Unanswered is the result of a request that got no usable reply, and is not worth repeating.
+// Unanswered reports that a request got no usable reply. Unlike after [Lost], the request is not sent again.
 type Unanswered struct{}
 
 func (Unanswered) applyTo(w *Write, _ time.Duration) { w.unanswered = true }
@@ -83,7 +83,8 @@ func (r Waited) applyTo(w *Write, _ time.Duration) {
 type KeyRead struct {
 	// Holds is true if the conditions may still hold. It is false if one has failed, or if a read has.
 	Holds bool
-	// Adopted is the highest revision that a create now expects in place of another, or 0. See [Adopt].
+	// Adopted is set if the read has changed the expected revision of a create, as when it finds a delete marker. It is
+	// the new revision, or the highest one in a batch. See [Adopt].
 	Adopted uint64
 
 	// The other fields are only for a write with OwnKey, except that a batch that is found sets Own and Revision.

@@ -34,11 +34,12 @@ const (
 
 var errTurnTooLate = fmt.Errorf("too little time is left for the write: %w", context.DeadlineExceeded)
 
-// Written is an acknowledged write of a key. Another writer may have replaced it since. It must not be changed.
+// Written is the entry that the previous caller stored, which saves the next caller a read. It is stale if another
+// process has written the key since. Callers share it, and must not modify it.
 type Written struct {
 	// Entry has the key, value, content type and version.
 	Entry kv.Entry
-	// Log is a comparable value that identifies the log of the version.
+	// Log identifies the stream that stored the entry, since a re-created bucket reuses revisions. It is comparable.
 	Log any
 	// Run counts the writes since the key was read, including this one.
 	Run int
@@ -195,7 +196,8 @@ func (c *Caller) Pass(written *Written) {
 		c.q.pace = time.Since(c.since)
 	}
 	isShared := time.Since(c.q.lostAt) < sharedFor
-	if written != nil && (isShared || written.Run >= longestRun) {
+	endsRun := written != nil && written.Run >= longestRun
+	if isShared || endsRun {
 		written = nil
 	}
 	c.q.remove(c, written)

@@ -39,9 +39,11 @@ type Write struct {
 	Begins uint64
 	// Window is how long the leader recognizes the write's ID in another message, or 0 if it does not.
 	Window time.Duration
-	// Guarded is how long a stored attempt makes the write's conditions fail. If it is 0, a lost reply ends the write.
+	// Guarded is how long the write's compare-and-swap is sure to reject a second copy once the first is stored. If it
+	// is 0, the write is not sent again after a lost reply.
 	Guarded time.Duration
-	// After is a revision that was stored before the write began, or 0.
+	// After is a revision that is known to be older than the write, or 0. A delete marker at or below it can't have
+	// deleted the write's own value.
 	After uint64
 
 	plan plan

@@ -71,7 +71,10 @@ func New(o Options, folds ...*runtime.Fold) *Server {
 	if o.Ready == nil {
 		o.Ready = runtime.Status.Ready
 	}
-	s := &Server{o: o, folds: foldprom.New(), sockets: map[*runtime.Fold]*socket{}, disks: map[*runtime.Fold]context.CancelFunc{}}
+	s := &Server{
+		o: o, folds: foldprom.New(),
+		sockets: map[*runtime.Fold]*socket{}, disks: map[*runtime.Fold]context.CancelFunc{},
+	}
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(s.folds)
 	var all prometheus.Gatherer = registry

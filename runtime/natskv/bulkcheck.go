@@ -74,7 +74,8 @@ func (l bulkLog) Room(ctx context.Context, prefix string) (bulk.Room, error) {
 		Bytes:    left(info.State.Bytes, info.Config.MaxBytes),
 		Messages: left(info.State.Msgs, info.Config.MaxMsgs),
 		Replaces: func(key string) bool {
-			return history == 1 || history > 1 && int64(info.State.Subjects[b.stream.Prefix+key]) >= history
+			isHistoryFull := history > 1 && int64(info.State.Subjects[b.stream.Prefix+key]) >= history
+			return history == 1 || isHistoryFull
 		},
 	}, nil
 }

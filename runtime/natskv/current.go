@@ -61,8 +61,10 @@ func (b *Bucket) ConfirmEntry(ctx context.Context, key string, read kv.Entry, du
 	origin, err := b.writeTarget(ctx)
 	now := keyRead{key: key, msg: jsclient.StoredMsg{Seq: read.Version.Seq()}, during: during}
 	isMirror := err == nil && origin.stream.Settings.Load().Config.Mirror != nil
-	// The origin's next heartbeat is up to a second away. Only an absent row, or this client's own write, is worth that.
-	if isMirror && (now.msg.Seq == 0 || read.IsTombstone() || origin.stream.LacksOwnWrite(ctx)) {
+	// The origin's next heartbeat is up to a second away. Only an absent row, or this client's own write, is worth
+	// that.
+	isAbsent := now.msg.Seq == 0 || read.IsTombstone()
+	if isMirror && (isAbsent || origin.stream.LacksOwnWrite(ctx)) {
 		err = origin.stream.AwaitOrigin(ctx, during.Began)
 	}
 	if err == nil && (origin != b || isMirror) {

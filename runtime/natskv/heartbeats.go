@@ -174,8 +174,9 @@ func useHedging(buckets ...*Bucket) {
 	}
 }
 
-// writeBeat is write. Behind a download, a write is stored and only its answer is late, so its copy conflicts with it. If the key
-// has the value then, writeBeat stores it once more, for an acknowledgement that is known to be of this call.
+// writeBeat is write. Behind a download, a write is stored and only its answer is late, so its copy conflicts with it.
+// If the key has the value then, writeBeat stores it once more, for an acknowledgement that is known to be of this
+// call.
 func (h *heartbeats) writeBeat(ctx context.Context, name string, op kv.BatchOp) (kv.Version, error) {
 	v, unknown := h.write(ctx, name, op)
 	if !errors.Is(unknown, jsclient.ErrSentTwice) {

@@ -154,7 +154,7 @@ func (c *checker) schedule(info kv.LogInfo) {
 	}
 }
 
-// spotCheckFails runs the routine check if that is due. If a wait would have to list many messages, it checks the
+// spotCheckFails calls hasOtherMessage when it is due. If a wait would have to list many messages, it checks the
 // pauses instead, and counts those messages as compared. It reports whether a full comparison is needed.
 func (c *checker) spotCheckFails(ctx context.Context, r *reasons, info kv.LogInfo, received uint64) bool {
 	written := received - min(c.record.Compared, received)
@@ -170,7 +170,7 @@ func (c *checker) spotCheckFails(ctx context.Context, r *reasons, info kv.LogInf
 	return false
 }
 
-// hasOtherMessage is the routine check. It reports whether the origin has another message before one of the pauses.
+// hasOtherMessage reports whether the origin has another message before one of the pauses.
 // If it has none, the mirror counts as checked up to received.
 func (c *checker) hasOtherMessage(ctx context.Context, pauses []pause, received uint64) bool {
 	if c.pair == nil {

@@ -28,8 +28,10 @@ type API struct {
 	Reach     *Reach
 	Leftovers *Leftovers
 	Crowd     *pace.Crowd
-	// Line is set once the heartbeat bucket was opened. Heartbeats is true for that bucket itself.
-	Line       *atomic.Pointer[hedge.Line]
+	// Line sends urgent requests, and repeats a slow one over a second connection. It holds nil until the side bucket
+	// for session heartbeats is opened.
+	Line *atomic.Pointer[hedge.Line]
+	// Heartbeats is true if this client is the one of that side bucket.
 	Heartbeats bool
 }
 
@@ -51,7 +53,9 @@ var ErrUnparsable = errors.New("answer can't be parsed")
 func (a API) Request(ctx context.Context, subject string, body, out any) error {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
-	answer, err := Resend(ctx, a, ResendEvery, func(ctx context.Context) ([]byte, error) { return a.Send(ctx, subject, body, nil) })
+	answer, err := Resend(ctx, a, ResendEvery, func(ctx context.Context) ([]byte, error) {
+		return a.Send(ctx, subject, body, nil)
+	})
 	if err != nil {
 		return err
 	}
@@ -69,7 +73,8 @@ func (a API) Send(ctx context.Context, subject string, body, out any) (answer []
 	began := time.Now()
 	msg, err := a.Exchange(ctx, &nats.Msg{Subject: a.Prefix + subject, Data: data})
 	moved := errors.Is(err, nats.ErrDisconnected) && a.Reach.movedSince(began)
-	if moved || errors.Is(err, nats.ErrNoResponders) && a.Reach.IsReplicated() {
+	noReplicaListens := errors.Is(err, nats.ErrNoResponders) && a.Reach.IsReplicated()
+	if moved || noReplicaListens {
 		err = fmt.Errorf("%w: %w", errNoQuorum, err)
 	}
 	if err != nil {
@@ -109,7 +114,8 @@ func (a API) exchangeOnce(ctx context.Context, msg *nats.Msg) (*nats.Msg, error)
 	return a.ExchangeWith(ctx, msg, a.Conn.RequestMsgWithContext)
 }
 
-// ExchangeWith is exchangeOnce with a function that wraps the connection's RequestMsgWithContext.
+// ExchangeWith sends msg once and returns the reply. It sends through request, which must call the connection's
+// RequestMsgWithContext.
 func (a API) ExchangeWith(ctx context.Context, msg *nats.Msg, request natsperm.Requester) (*nats.Msg, error) {
 	ctx, stop := a.WhileConnected(ctx)
 	defer stop()
@@ -147,7 +153,8 @@ func (a API) StreamInfo(ctx context.Context, stream string) (*jetstream.StreamIn
 	return a.StreamInfoWith(ctx, stream, nil)
 }
 
-// StreamInfoWith is StreamInfo with a body for the request.
+// StreamInfoWith reads a stream's info. body has the options of the STREAM.INFO request, such as subjects_filter, and
+// may be nil.
 func (a API) StreamInfoWith(ctx context.Context, stream string, body any) (*jetstream.StreamInfo, error) {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
@@ -184,7 +191,7 @@ func (a API) streamInfoOnce(ctx context.Context, stream string, body any) (*jets
 	return &info, nil
 }
 
-// StoredMsg is the message in a STREAM.MSG.GET response, which only the stream leader sends.
+// StoredMsg is a message that was read from a stream, in the JSON form of a STREAM.MSG.GET response.
 type StoredMsg struct {
 	Subject string    `json:"subject"`
 	Seq     uint64    `json:"seq"`

@@ -58,7 +58,8 @@ type ConsumerState struct {
 	} `json:"cluster"`
 }
 
-// maxCreateSubject keeps a request within the server's max_control_line. A filter that does not fit is in the body only.
+// maxCreateSubject keeps a request within the server's max_control_line. A filter that does not fit is in the body
+// only.
 const maxCreateSubject = 900
 
 const (
@@ -70,8 +71,9 @@ const (
 // AbandonTimeout bounds the clean-up after an open that failed or was cancelled.
 const AbandonTimeout = time.Second
 
-// KeyWalk returns how long a server may take to visit each of a stream's subjects. It does that when it creates a consumer, and
-// again before the first delivery, without sending heartbeats. Asking again sooner would only start it over.
+// KeyWalk returns how long a server may take to visit each of a stream's subjects. It does that when it creates a
+// consumer, and again before the first delivery, without sending heartbeats. Asking again sooner would only start it
+// over.
 func KeyWalk(subjects uint64) time.Duration { return time.Duration(subjects) * 5 * time.Microsecond }
 
 // CreateConsumer creates a consumer with a random name. A cluster may place it on a replica that is down, so on a
@@ -117,7 +119,8 @@ func (a API) CreateConsumer(ctx context.Context, info *jetstream.StreamInfo, c C
 		err = ctx.Err()
 	}
 	if Code(err) == CodeConsumerLimit {
-		err = &consumerLimitError{command: a.CheckCommand(stream.Name, "--fix", fmt.Sprint("--max-consumers ", MaxConsumers)), err: err}
+		fix := a.CheckCommand(stream.Name, "--fix", fmt.Sprint("--max-consumers ", MaxConsumers))
+		err = &consumerLimitError{command: fix, err: err}
 	}
 	return state, err
 }
@@ -152,7 +155,8 @@ func (e *consumerLimitError) Unwrap() error { return e.err }
 // Hint returns advice for the operator.
 func (e *consumerLimitError) Hint() string {
 	return fmt.Sprintf("each fold needs one consumer, and one more during an audit; raise the limit with %s, "+
-		"and the account's max_consumers if it has one; where neither is set, the server's default_max_consumers of 1000 applies", e.command)
+		"and the account's max_consumers if it has one; "+
+		"where neither is set, the server's default_max_consumers of 1000 applies", e.command)
 }
 
 // PullOne has a consumer deliver one message to sub. That is zero if the consumer has none.

@@ -78,8 +78,9 @@ func IsNoAnswer(err error) bool {
 	if denied, ok := errors.AsType[*natsperm.Error](err); ok {
 		return denied.Subscribe // only the reply was denied
 	}
-	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) || errors.Is(err, nats.ErrTimeout) ||
-		errors.Is(err, nats.ErrConnectionClosed) || errors.Is(err, nats.ErrDisconnected) || IsSocketError(err)
+	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) ||
+		errors.Is(err, nats.ErrTimeout) || errors.Is(err, nats.ErrConnectionClosed) ||
+		errors.Is(err, nats.ErrDisconnected) || IsSocketError(err)
 }
 
 // IsSocketError reports whether a write to the socket has failed. The socket may have taken the message.

@@ -12,15 +12,16 @@ import (
 )
 
 const (
-	// removeWait bounds one attempt to delete consumers. A consumer on a server that is down is deleted without an answer.
+	// removeWait bounds one attempt to delete consumers. A consumer on a server that is down is deleted without an
+	// answer.
 	removeWait = time.Second
 	// RemoveEvery is the pause between the attempts of an open watch, and removeTries their number.
 	RemoveEvery = 5 * time.Second
 	removeTries = 20
 )
 
-// Leftovers are the consumers of this process whose deletion no server has confirmed. They count towards the stream's limit,
-// so a fleet that leaves one each can lock itself out.
+// Leftovers are the consumers of this process whose deletion no server has confirmed. They count towards the stream's
+// limit, so a fleet that leaves one each can lock itself out.
 type Leftovers struct {
 	mu    sync.Mutex
 	tries map[string]int

@@ -40,7 +40,7 @@ func LevelOfVersion(version string) int {
 	switch {
 	case err1 != nil || err2 != nil:
 		return 0
-	case major > 2 || major == 2 && minor >= 15:
+	case major > 2, major == 2 && minor >= 15:
 		return LevelConsumerLimit
 	case major == 2 && minor >= 12:
 		return LevelAtomicPublish
@@ -70,7 +70,7 @@ func versionAtLeast(version string, least ...int) bool {
 	return slices.Compare(v, least) >= 0
 }
 
-// ServerDeduplicates reports whether retries may share a headerMsgID. Before 2.12.1, nats-server keeps the ID of a
+// ServerDeduplicates reports whether retries may share a Nats-Msg-Id. Before 2.12.1, nats-server keeps the ID of a
 // message that it refuses, or rejects an ID in a batch.
 func ServerDeduplicates(c *jetstream.StreamConfig) bool {
 	return versionAtLeast(c.Metadata[MetaVersion], 2, 12, 1)

@@ -19,7 +19,8 @@ import (
 )
 
 const (
-	// ResendEvery is the time between copies of an unanswered request. A request sent during an election is never answered.
+	// ResendEvery is the time between copies of an unanswered request. A request sent during an election is never
+	// answered.
 	ResendEvery = 2 * time.Second
 	// NoLeaderPause is the pause after an answer that says there is no leader.
 	NoLeaderPause = 250 * time.Millisecond
@@ -186,7 +187,9 @@ func (a API) OnStall(d time.Duration, f func()) (stop func()) {
 
 // Reach records how a bucket's servers have answered lately.
 type Reach struct {
-	Stalls sync.Map // by scope, the number of consumers given up since one last answered; a narrow scope has more to skip
+	// Stalls counts the consumers that were abandoned since one last answered. It counts them by scope, since a narrow
+	// scope has more to skip.
+	Stalls sync.Map
 
 	Imports Imports
 
@@ -309,7 +312,8 @@ func (r *Reach) outlastsElection(stalled time.Duration) bool {
 func (r *Reach) startMove() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if !r.replicated && !r.cutOff || time.Since(r.movedAt) < backoff.Double(time.Second, r.moves, MaxBackoff) {
+	mayHelp := r.replicated || r.cutOff
+	if !mayHelp || time.Since(r.movedAt) < backoff.Double(time.Second, r.moves, MaxBackoff) {
 		return false
 	}
 	r.moves, r.movedAt = r.moves+1, time.Now()

@@ -13,8 +13,8 @@ import (
 	"github.com/typedfold/fold/internal/nats/pace"
 )
 
-// This file sends the requests of a heartbeat, which pace.Urgent marks, through package hedge. The code that leads here must not
-// call a method of the connection, since those block during a dial or an upload.
+// This file sends the requests of a heartbeat, which pace.Urgent marks, through package hedge. The code that leads here
+// must not call a method of the connection, since those block during a dial or an upload.
 
 // ErrSentTwice means that one copy of a write was refused, and the other may have been stored.
 var ErrSentTwice = fmt.Errorf("the write was sent on two connections: %w", nats.ErrDisconnected)
@@ -26,15 +26,18 @@ func (a API) Exchange(ctx context.Context, msg *nats.Msg) (*nats.Msg, error) {
 	if !a.IsUrgent(ctx) {
 		return a.exchangeOnce(ctx, msg)
 	}
-	isRead := strings.HasPrefix(msg.Subject, a.Prefix+"STREAM.MSG.GET.") || strings.HasPrefix(msg.Subject, a.Prefix+"STREAM.INFO.")
+	isRead := strings.HasPrefix(msg.Subject, a.Prefix+"STREAM.MSG.GET.") ||
+		strings.HasPrefix(msg.Subject, a.Prefix+"STREAM.INFO.")
 	isBeat := a.Heartbeats && strings.HasPrefix(strings.TrimPrefix(msg.Subject, a.Prefix), SubjectPrefix)
 	if !isRead && !isBeat {
 		return a.exchangeOnce(ctx, msg)
 	}
-	own := &nats.Msg{Subject: msg.Subject, Header: maps.Clone(msg.Header), Data: bytes.Clone(msg.Data)} // a copy may be sent after the return
-	reply, twice, err := a.Line.Load().Request(ctx, pace.Urgency(ctx), func(ctx context.Context, nc *nats.Conn) (*nats.Msg, error) {
+	// The line may still send the message after this function has returned.
+	own := &nats.Msg{Subject: msg.Subject, Header: maps.Clone(msg.Header), Data: bytes.Clone(msg.Data)}
+	send := func(ctx context.Context, nc *nats.Conn) (*nats.Msg, error) {
 		return API{Conn: nc}.exchangeOnce(ctx, own)
-	})
+	}
+	reply, twice, err := a.Line.Load().Request(ctx, pace.Urgency(ctx), send)
 	if isBeat && twice && isRefusal(reply, err) {
 		return nil, ErrSentTwice
 	}

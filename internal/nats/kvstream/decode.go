@@ -42,7 +42,8 @@ const (
 	HeaderBatchID     = "Nats-Batch-Id"
 	HeaderBatchSeq    = "Nats-Batch-Sequence"
 	HeaderBatchCommit = "Nats-Batch-Commit"
-	// HeaderBatchPlace is ours: "2/5" on the second of five messages. A mirror keeps it, and removes the server's headers.
+	// HeaderBatchPlace is ours: "2/5" on the second of five messages. A mirror keeps it, and removes the server's
+	// headers.
 	HeaderBatchPlace   = "Fold-Batch"
 	HeaderExpectedLast = "Nats-Expected-Last-Sequence"
 	// HeaderMsgID is the ID by which the server drops duplicates. It also keeps a batch from nats-server
@@ -57,8 +58,8 @@ const (
 // TTLNever exempts a message from the bucket's max age.
 const TTLNever = "never"
 
-// ApplyHeaders sets u's operation, reason, content type, TTL and place in a batch from a message's headers and size. The common case of no
-// headers is fast.
+// ApplyHeaders sets u's operation, reason, content type, TTL and place in a batch from a message's headers and size.
+// The common case of no headers is fast.
 func (st *Stream) ApplyHeaders(u *kv.Update, h nats.Header, size int) {
 	u.Op, u.Reason = kv.OpPut, kv.ReasonUser
 	if len(h) == 0 {
@@ -95,8 +96,9 @@ func (st *Stream) ApplyHeaders(u *kv.Update, h nats.Header, size int) {
 	}
 }
 
-// applyBatchHeaders sets u's place in an atomic batch. A source interleaves batches with other messages, and a mirror with a filter
-// may never get the last message of one, so our header does not apply to their copies. Before 2.12 those keep the server's.
+// applyBatchHeaders sets u's place in an atomic batch. A source interleaves batches with other messages, and a mirror
+// with a filter may never get the last message of one, so our header does not apply to their copies. Before 2.12 those
+// keep the server's.
 func (st *Stream) applyBatchHeaders(u *kv.Update, h nats.Header) {
 	number := func(text string) uint16 {
 		n, _ := strconv.ParseUint(text, 10, 16) // the maximum if it is larger
@@ -115,7 +117,8 @@ func (st *Stream) applyBatchHeaders(u *kv.Update, h nats.Header) {
 	}
 }
 
-// TTLOf returns a message's TTL as nats-server's parseMessageTTL reads it: in whole seconds, -1 for "never", 0 for none.
+// TTLOf returns a message's TTL as nats-server's parseMessageTTL reads it: in whole seconds, -1 for "never", 0 for
+// none.
 func TTLOf(h nats.Header) time.Duration {
 	text := Header(h, HeaderTTL)
 	if text == "" {

@@ -38,7 +38,8 @@ func (st *Stream) readLarge(ctx context.Context, req jsclient.MsgGetRequest) (js
 		}
 		isListed := len(info.State.Subjects) > 0
 		anyReplyFits := jsapi.Local(st.API.Conn, info) || st.IsSmall(info.State.Bytes)
-		if anyReplyFits || (listKey != nil && !isListed) {
+		isAbsent := listKey != nil && !isListed
+		if anyReplyFits || isAbsent {
 			break
 		}
 		msg, onLeader, err := st.deliver(ctx, info, req, large, patience)
@@ -52,7 +53,9 @@ func (st *Stream) readLarge(ctx context.Context, req jsclient.MsgGetRequest) (js
 		}
 		large = large || !st.IsSmall(msg.Size())
 		showsSize := msg.Seq != 0 || !isListed
-		if hasNoOtherWay || (err == nil && showsSize && (onLeader || !large)) {
+		seemsSmall := onLeader || !large // a consumer on the leader has found no message
+		canAskLeader := err == nil && showsSize && seemsSmall
+		if hasNoOtherWay || canAskLeader {
 			break
 		}
 		if err := backoff.Sleep(ctx, WriteWaitFirst); err != nil {
@@ -103,7 +106,8 @@ func (st *Stream) deliver(
 	if msg, err = st.API.PullOne(ctx, consumer, sub); err != nil {
 		return msg, false, fmt.Errorf("pull a message: %w", err)
 	}
-	if exact := req.LastFor == "" && req.NextFor == ""; msg.Seq < req.Seq || (exact && msg.Seq != req.Seq) {
+	isOtherRevision := req.LastFor == "" && req.NextFor == "" && msg.Seq != req.Seq
+	if msg.Seq < req.Seq || isOtherRevision {
 		msg = jsclient.StoredMsg{}
 	}
 	return msg, onLeader, nil

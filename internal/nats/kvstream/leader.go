@@ -48,7 +48,7 @@ func (st *Stream) AskLeader(ctx context.Context, since time.Time) error {
 	case <-ctx.Done():
 		return st.API.WithDialFailure(ctx.Err())
 	}
-	for !st.Settings.Load().ReadAt.After(since) {
+	for !st.Settings.Load().readAt.After(since) {
 		if _, err := st.ReadSettings(ctx); !errors.Is(err, nats.ErrDisconnected) || ctx.Err() != nil {
 			return err
 		}
@@ -86,14 +86,15 @@ func (st *Stream) WhileLeading(ctx context.Context, repeatsUntil time.Time) (_ c
 	ctx, cancel := context.WithCancelCause(ctx)
 	overdue := time.AfterFunc(patience, func() {
 		since := sent.Add(patience / 2)
-		if reach.Acked.Load() == acked && !st.Settings.Load().ReadAt.After(since) {
+		if reach.Acked.Load() == acked && !st.Settings.Load().readAt.After(since) {
 			reach.NoteLeaderless()
 		}
 		for changed := false; ctx.Err() == nil; {
 			err := st.AskLeader(ctx, since) // without an answer the write goes on waiting
 			since = time.Now()
 			leader := jsclient.LeaderOf(st.Settings.Load().StreamInfo)
-			changed = changed || (err == nil && leader != "" && leader != jsclient.LeaderOf(before))
+			isNewLeader := err == nil && leader != "" && leader != jsclient.LeaderOf(before)
+			changed = changed || isNewLeader
 			repeats := since.Add(patience).Before(repeatsUntil)
 			switch waited := since.Sub(sent); {
 			case st.Unreplicated():
@@ -127,7 +128,7 @@ func (st *Stream) HadSoleLeader(ctx context.Context, during bucket.Span) (bool, 
 	if unanimity.Covers(during) || st.API.Reach.Tenure().Covers(during) {
 		return true, nil
 	}
-	if settings.Config.Replicas > 1 && !unanimity.MayCover(during) && time.Since(settings.ReadAt) < silenceLife {
+	if settings.Config.Replicas > 1 && !unanimity.MayCover(during) && time.Since(settings.readAt) < silenceLife {
 		return false, nil
 	}
 	info, err := st.ReadSettings(ctx)

@@ -24,7 +24,7 @@ const (
 
 // AwaitOrigin waits until a mirror has copied all that its origin had at a time. It fails if the origin is silent.
 func (st *Stream) AwaitOrigin(ctx context.Context, since time.Time) error {
-	if s := st.Settings.Load(); !st.cutOff.Load() && hasCaughtUp(s.Mirror, s.ReadAt, since) {
+	if s := st.Settings.Load(); !st.cutOff.Load() && hasCaughtUp(s.Mirror, s.readAt, since) {
 		return nil
 	}
 	ctx, cancel := st.Deadline(ctx)

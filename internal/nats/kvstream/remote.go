@@ -82,7 +82,7 @@ func (st *Stream) Read(
 	}
 }
 
-// readRemote is read for a reply that may cross a leaf node's link. The message is zero if there is none.
+// readRemote is Read for a reply that may cross a leaf node's link. The message is zero if there is none.
 func (st *Stream) readRemote(
 	ctx context.Context, req jsclient.MsgGetRequest, info *jetstream.StreamInfo,
 ) (jsclient.StoredMsg, error) {

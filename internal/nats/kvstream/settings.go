@@ -18,7 +18,7 @@ const SettingsLife = 5 * time.Second
 // Settings is the cached stream info that writes use.
 type Settings struct {
 	*jetstream.StreamInfo
-	ReadAt     time.Time
+	readAt     time.Time
 	reconnects uint64 // after a reconnect the server may be another version
 }
 
@@ -33,7 +33,7 @@ func (st *Stream) RecentSettings() *Settings {
 	if (s.Config.Replicas > 1) != st.API.Reach.IsReplicated() { // a later request has seen the replicas change
 		return nil
 	}
-	if time.Since(s.ReadAt) < SettingsLife && s.reconnects == st.API.Reconnects() {
+	if time.Since(s.readAt) < SettingsLife && s.reconnects == st.API.Reconnects() {
 		return s
 	}
 	return nil
@@ -145,8 +145,8 @@ func (st *Stream) EditWarning() string {
 	return "; upgrade the server first, since " + jsapi.EditRisk
 }
 
-// CreateKeyValueWarning returns a clause for a hint that changes the bucket's settings. It is empty for a bucket with batches,
-// for which CreateKeyValue of nats.go fails already.
+// CreateKeyValueWarning returns a clause for a hint that changes the bucket's settings. It is empty for a bucket with
+// batches, for which CreateKeyValue of nats.go fails already.
 func (st *Stream) CreateKeyValueWarning() string {
 	if s := st.Settings.Load(); s != nil && s.Config.AllowAtomicPublish {
 		return ""

@@ -147,10 +147,11 @@ func (st *Stream) NewConsumerConfig(
 	return c
 }
 
-// PurgeKey removes the key's messages below a revision. reconnects is the connection's count from before the key was read.
+// PurgeKey removes the key's messages below a revision. reconnects is the connection's count from before the key was
+// read.
 //
-// A purge takes no condition, and a late one could reach a re-created bucket. So it is sent once, and only on the connection
-// of the read. A client that is reconnecting would hold it back for the whole outage.
+// A purge takes no condition, and a late one could reach a re-created bucket. So it is sent once, and only on the
+// connection of the read. A client that is reconnecting would hold it back for the whole outage.
 func (st *Stream) PurgeKey(ctx context.Context, key string, below, reconnects uint64) error {
 	if !st.API.Conn.IsConnected() || st.API.Conn.Stats().Reconnects != reconnects {
 		return nats.ErrDisconnected

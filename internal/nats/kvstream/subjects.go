@@ -68,12 +68,15 @@ func StoredSubjects(s *jetstream.StreamSource) (subjects []string) {
 // CopiesAllKeys reports whether a mirror copies every key of its origin, whatever subject it stores them under.
 func CopiesAllKeys(m *jetstream.StreamSource) bool {
 	all := func(filter string) bool {
-		return filter == "" || strings.HasSuffix(filter, ">") && strings.Count(filter, ".") <= 2 // as in $KV.<bucket>.>
+		isWholeBucket := strings.HasSuffix(filter, ">") && strings.Count(filter, ".") <= 2 // as in $KV.<bucket>.>
+		return filter == "" || isWholeBucket
 	}
 	if len(m.SubjectTransforms) == 0 {
 		return all(m.FilterSubject)
 	}
-	return slices.ContainsFunc(m.SubjectTransforms, func(t jetstream.SubjectTransformConfig) bool { return all(t.Source) })
+	return slices.ContainsFunc(m.SubjectTransforms, func(t jetstream.SubjectTransformConfig) bool {
+		return all(t.Source)
+	})
 }
 
 // CommonPrefix returns the $KV.<bucket>. that all subjects share. Without one, a reader would miss keys.

@@ -144,8 +144,8 @@ func (w *watch) HasAfter(ctx context.Context, rev uint64) (found bool, err error
 	return found, nil
 }
 
-// storedAfter reports whether a message after rev matches one of the watch's filters. STREAM.MSG.GET takes one filter, and the
-// server does not answer it while it stores a batch.
+// storedAfter reports whether a message after rev matches one of the watch's filters. STREAM.MSG.GET takes one filter,
+// and the server does not answer it while it stores a batch.
 func (w *watch) storedAfter(ctx context.Context, rev uint64) (bool, error) {
 	var found atomic.Bool
 	g, ctx := errgroup.WithContext(ctx)

@@ -148,7 +148,8 @@ func (src *Source) checkPinned(
 		return nil
 	}
 	gap := protocol.PinnedGap(protocol.Pinned{
-		Cursor: cursor.Revision(), First: info.State.FirstSeq, Last: info.State.LastSeq, MaxAge: info.Config.MaxAge.Nanoseconds(),
+		Cursor: cursor.Revision(), First: info.State.FirstSeq, Last: info.State.LastSeq,
+		MaxAge:    info.Config.MaxAge.Nanoseconds(),
 		WrittenAt: max(writtenAt, kvstream.Nanos(info.State.FirstTime)), Now: kvstream.Nanos(info.TimeStamp),
 	}, func(rev uint64) (life protocol.Lifetime) {
 		if err == nil && rev != 0 {

@@ -19,18 +19,18 @@ import (
 
 // How a watch works
 //
-// A watch turns one pull consumer into deliveries, each with a frontier: a revision up to which every update in scope has been
-// returned. The fold commits the frontier as its cursor and never reads below it again, so a frontier that passes an unseen
-// update loses that update for good. Everything here serves to prevent that.
+// A watch turns one pull consumer into deliveries, each with a frontier: a revision up to which every update in scope
+// has been returned. The fold commits the frontier as its cursor and never reads below it again, so a frontier that
+// passes an unseen update loses that update for good. Everything here serves to prevent that.
 //
 // Goroutines
 //
-// The subscription (inflow.go) is run by nats.go. It checks each message, appends it to watch.in, and keeps a pull request
-// open while there is room. It never waits for the reader.
+// The subscription (inflow.go) is run by nats.go. It checks each message, appends it to watch.in, and keeps a pull
+// request open while there is room. It never waits for the reader.
 //
-// The reader (outflow.go) is whoever calls Next. When watch.out is drained it swaps the two buffers, so the lock is taken
-// for a buffer and not for each update that it returns. While it waits, it does the watch's housekeeping: it starts probes,
-// notices silence and handles reconnects. A watch that nobody reads does none of that.
+// The reader (outflow.go) is whoever calls Next. When watch.out is drained it swaps the two buffers, so the lock is
+// taken for a buffer and not for each update that it returns. While it waits, it does the watch's housekeeping: it
+// starts probes, notices silence and handles reconnects. A watch that nobody reads does none of that.
 //
 // A probe (probe.go) runs in the background, one at a time, so that a slow answer does not hold up deliveries.
 //
@@ -38,13 +38,14 @@ import (
 //
 //  1. No delivery is missing. The server numbers them, and its heartbeats carry the count. A hole in the numbers, or a
 //     revision that goes back, ends the watch before that message is buffered.
-//  2. No eviction is skipped in silence (guard.go). A gap in the revisions is usually an overwritten key or one outside the
-//     scope, but JetStream also steps over messages that a limit has removed. Updates after a gap are held until the log's
-//     first revision has been read, unless the retention seen so far rules a loss out.
-//  3. The frontier passes the last delivery only with proof. A probe reads the log's head, and then waits for a heartbeat that
-//     shows that the consumer has scanned that far. The head becomes the frontier once the reader has returned every delivery
-//     that this heartbeat counted, and rule 2 holds for the rest. Without probes, a fold whose keys are quiet could never
-//     show that it has caught up. The consumer's pending count is no proof, since it lags the log.
+//  2. No eviction is skipped in silence (guard.go). A gap in the revisions is usually an overwritten key or one outside
+//     the scope, but JetStream also steps over messages that a limit has removed. Updates after a gap are held until
+//     the log's first revision has been read, unless the retention seen so far rules a loss out.
+//  3. The frontier passes the last delivery only with proof. A probe reads the log's head, and then waits for a
+//     heartbeat that shows that the consumer has scanned that far. The head becomes the frontier once the reader has
+//     returned every delivery that this heartbeat counted, and rule 2 holds for the rest. Without probes, a fold whose
+//     keys are quiet could never show that it has caught up. The consumer's pending count is no proof, since it lags
+//     the log.
 //  4. A watch never re-creates its consumer. After any failure it returns what it has buffered, and then the error. The
 //     reader opens another at its cursor, so the checks in open.go are the only way to resume.
 //
@@ -110,7 +111,8 @@ type mark struct {
 
 // advance moves the mark to a later revision, or to a later time at the same revision.
 func (m *mark) advance(rev uint64, nano int64) {
-	if rev > m.rev || rev == m.rev && nano > m.nano {
+	isLaterTime := rev == m.rev && nano > m.nano
+	if rev > m.rev || isLaterTime {
 		m.rev, m.nano = rev, nano
 	}
 }
@@ -175,19 +177,21 @@ func (w *watch) await(ctx context.Context) error {
 	return nil
 }
 
-// idleWait lets a watch that receives only heartbeats sleep until its next probe, or until their absence would end it. For any
-// other watch it returns tick.
+// idleWait lets a watch that receives only heartbeats sleep until its next probe, or until their absence would end it.
+// For any other watch it returns tick.
 func (w *watch) idleWait(tick time.Duration) time.Duration {
 	w.mu.Lock()
 	in, p := &w.in, &w.plan
 	heard := in.status.at
-	idle := in.activity == in.status.activity && !in.probing && !in.gapped && !in.paused && !in.drain.wanted && in.last.pending == 0
+	hasWork := in.probing || in.gapped || in.paused || in.drain.wanted
+	idle := in.activity == in.status.activity && !hasWork && in.last.pending == 0
 	w.mu.Unlock()
 	if !idle || w.stream.API.Leftovers.Any() {
 		return tick
 	}
 	quiet := min(time.Since(p.probedAt), time.Since(p.dataAt), time.Since(p.offeredAt))
-	untilProbe := w.probeInterval() - quiet + tick/2 // a poll that is due at the same time goes first, and saves the probe
+	// A poll that is due at the same time goes first, and saves the probe.
+	untilProbe := w.probeInterval() - quiet + tick/2
 	return max(tick, min(untilProbe, w.maxSilence()-time.Since(heard)))
 }
 
@@ -224,7 +228,8 @@ func (w *watch) silence() (quiet time.Duration, tooLong bool) {
 	return quiet, quiet > w.maxSilence()+w.startupLocked()
 }
 
-// startupLocked returns how much longer than usual the server may be silent, because it has not answered the first request yet.
+// startupLocked returns how much longer than usual the server may be silent, because it has not answered the first
+// request yet.
 func (w *watch) startupLocked() time.Duration {
 	if w.in.last.received > 0 || w.in.position.Scanned > 0 {
 		return 0
@@ -296,7 +301,8 @@ func (w *watch) Close(ctx context.Context) error {
 	w.stopBackground()
 	w.workers.Wait()
 	w.stream.API.Conn.RemoveStatusListener(w.status)
-	if err := w.sub.Unsubscribe(); err != nil && !errors.Is(err, nats.ErrConnectionClosed) && !errors.Is(err, nats.ErrBadSubscription) {
+	err := w.sub.Unsubscribe()
+	if err != nil && !errors.Is(err, nats.ErrConnectionClosed) && !errors.Is(err, nats.ErrBadSubscription) {
 		return fmt.Errorf("bucket %q: close watch: %w", w.stream.Bucket, err)
 	}
 	if !w.stream.API.Conn.IsConnected() {
@@ -339,7 +345,8 @@ func (e *lostError) Error() string {
 }
 
 func (e *lostError) Is(target error) bool {
-	return target == kv.ErrWatchLost || e.ofReplica && target == bucket.ErrReplicaLost
+	isReplicaLost := e.ofReplica && target == bucket.ErrReplicaLost
+	return target == kv.ErrWatchLost || isReplicaLost
 }
 
 func (e *lostError) Unwrap() error { return e.err }

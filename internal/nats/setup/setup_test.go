@@ -44,7 +44,8 @@ func TestReplicasOn211GetANote(t *testing.T) {
 	}{{"2.11.0", 2, 1}, {"2.11.17", 3, 1}, {"2.11.17", 1, 0}, {"", 3, 0}, {"2.12.1", 3, 0}, {"next", 3, 0}} {
 		settings := config{Replicas: c.replicas, Metadata: map[string]string{"_nats.ver": c.version}}
 		got := b.replicaVersionFindings(&jetstream.StreamInfo{Config: settings})
-		if len(got) != c.want || c.want > 0 && got[0].Level != Note {
+		hasWrongLevel := len(got) > 0 && got[0].Level != Note
+		if len(got) != c.want || hasWrongLevel {
 			t.Errorf("%d replicas on %q: got %v, want %d notes", c.replicas, c.version, got, c.want)
 		}
 	}

@@ -154,7 +154,8 @@ accounts {
 }
 system_account: SYS
 no_auth_user: nova
-`, natsName(i), filepath.Join(w.dir, natsName(i)+".server.log"), filepath.Join(w.dir, natsName(i)), w.ports[i], w.wall.Addr(), strings.Join(routes, ", "))
+`, natsName(i), filepath.Join(w.dir, natsName(i)+".server.log"), filepath.Join(w.dir, natsName(i)),
+		w.ports[i], w.wall.Addr(), strings.Join(routes, ", "))
 	file := filepath.Join(w.dir, natsName(i)+".conf")
 	return role{Config: file}, os.WriteFile(file, []byte(config), 0o600)
 }

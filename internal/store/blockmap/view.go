@@ -116,7 +116,8 @@ func (it *iterator) aboveBounds(key []byte) bool {
 func (it *iterator) seek(key []byte, inclusive bool) bool {
 	key = bytes.Clone(key) // it may be a part of Key's result, which load overwrites
 	position := func(i int, found bool) int {
-		if !it.options.Reverse || found && inclusive {
+		startsAtKey := found && inclusive
+		if !it.options.Reverse || startsAtKey {
 			return i
 		}
 		return i - 1

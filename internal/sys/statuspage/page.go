@@ -20,10 +20,10 @@ import (
 	h "maragu.dev/gomponents/html"
 )
 
-// CSS is the style sheet.
+// css is the style sheet.
 //
 //go:embed page.css
-var CSS string
+var css string
 
 //go:embed page.js
 var script string
@@ -36,14 +36,16 @@ func Serve(w http.ResponseWriter, title string, content g.Node) {
 			h.Meta(h.Name("viewport"), h.Content("width=device-width, initial-scale=1")),
 			h.TitleEl(g.Text(title)),
 			h.Link(h.Rel("icon"), h.Href("data:,")),
-			h.StyleEl(g.Raw(CSS))),
+			h.StyleEl(g.Raw(css))),
 		h.Body(
 			h.P(h.ID("stale"), h.Role("alert"), g.Attr("hidden"),
 				g.Text("The process does not answer. This page is out of date.")),
 			h.Main(content),
 			h.Script(g.Raw(script)))))
 	if body, ok := render(w, page, "text/html; charset=utf-8"); ok {
-		w.Header().Set("Content-Security-Policy", "default-src 'none'; base-uri 'none'; connect-src 'self'; img-src data:; style-src "+hash(CSS)+"; script-src "+hash(script))
+		w.Header().Set("Content-Security-Policy",
+			"default-src 'none'; base-uri 'none'; connect-src 'self'; img-src data:; "+
+				"style-src "+hash(css)+"; script-src "+hash(script))
 		_, _ = io.WriteString(w, body+"\n")
 	}
 }

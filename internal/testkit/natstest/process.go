@@ -188,7 +188,8 @@ func startProcesses(tb testing.TB, v Version, configs []string) (Processes, erro
 	var c Processes
 	var addrs []string
 	configOf := func(i int, routes []string) string {
-		return fmt.Sprintf("cluster { name: natstest, pool_size: -1, listen: %q, routes: [\"nats://%s\"] }\n%s", addrs[i], strings.Join(routes, `", "nats://`), configs[i])
+		return fmt.Sprintf("cluster { name: natstest, pool_size: -1, listen: %q, routes: [\"nats://%s\"] }\n%s",
+			addrs[i], strings.Join(routes, `", "nats://`), configs[i])
 	}
 	for i := range configs {
 		addrs = append(addrs, fmt.Sprintf("127.0.0.1:%d", freePort(tb)))

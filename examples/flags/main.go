@@ -34,6 +34,7 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 	fs := flag.NewFlagSet("flags", flag.ExitOnError)
 	listen := fs.String("listen", "127.0.0.1:8080", "`address` for requests")
 	admin := fs.String("admin", "127.0.0.1:8081", "`address` for probes, metrics and the status page; keep it private")
+	name := fs.String("name", "", "unique `name` of this node (default the host's)")
 	allowEmpty := fs.Bool("allow-empty-start", false, "serve the defaults if NATS can't be reached at the start")
 	_ = fs.Parse(args) // exits after an error
 
@@ -50,7 +51,7 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 	options := []fold.Option{
 		fold.InMemory(),                     // no directory
 		fold.Resident(flagsv1fold.FlagDesc), // for Peek
-		fold.Join("", nil),                  // for fold wait, under the pod's name
+		fold.Join(*name, nil),               // for fold wait; "" is the host's or pod's name
 		fold.ForgetAfter(2 * time.Minute),   // a dead pod's name does not come back
 	}
 	if *allowEmpty {

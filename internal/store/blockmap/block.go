@@ -20,6 +20,8 @@ type block struct {
 	first      []byte // the first key
 	data       []byte
 	compressed bool
+	// single is true if first is the only key, as for a large value. A lookup of another key then needs no data.
+	single bool
 	// changed counts the bytes that were written since the last attempt to compress the entries.
 	changed int32
 }

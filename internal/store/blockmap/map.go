@@ -154,7 +154,7 @@ func cut(entries []entry, total int) (n, size int) {
 // add makes a block of the entries, which replaces one with the same first key.
 func (m *Map) add(entries []entry, compress bool, changed int) {
 	m.encoded = encode(m.encoded, entries)
-	b := block{first: bytes.Clone(entries[0].key), data: m.encoded, changed: int32(changed)}
+	b := block{first: bytes.Clone(entries[0].key), data: m.encoded, single: len(entries) == 1, changed: int32(changed)}
 	if compress && m.memory+len(b.data) >= compressFrom {
 		m.packed = snappy.Encode(m.packed[:cap(m.packed)], b.data)
 		percent := compressedPercent

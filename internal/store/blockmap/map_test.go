@@ -2,6 +2,7 @@ package blockmap
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -150,5 +151,18 @@ func TestOnlyALargeMapCompressesForASmallSaving(t *testing.T) {
 		if got := m.blocks.atOrBefore(op.Key).compressed; got != want {
 			t.Errorf("in a map of %d bytes, compressed is %v for a saving of a quarter, want %v", memory, got, want)
 		}
+	}
+}
+
+// The block is damaged, so that each read of its data fails.
+func TestAMissDoesNotUncompressALargeValue(t *testing.T) {
+	m, key := New(), []byte("da")
+	testkit.Must(t, m.Apply(&store.Batch{Ops: []store.Op{{Key: key, Value: make([]byte, compressFrom)}}}, kv.Cursor{}))
+	clear(m.blocks.atOrBefore(key).data)
+	if found, err := m.View().Get([]byte("db"), new(store.Value)); found || err != nil {
+		t.Errorf("Get of the next key returns %v, %v, want false and no error", found, err)
+	}
+	if _, err := m.View().Get(key, new(store.Value)); !errors.Is(err, store.ErrCorrupt) {
+		t.Errorf("Get of the large value returns %v, want ErrCorrupt", err)
 	}
 }

@@ -34,6 +34,9 @@ func (v *View) Get(key []byte, out *store.Value) (bool, error) {
 	if b.data == nil || b.first[0] != key[0] { // a block has the keys of one space
 		return false, nil
 	}
+	if b.single && !bytes.Equal(b.first, key) {
+		return false, nil
+	}
 	if !b.compressed {
 		value, found := find(b.data, key)
 		if found {

@@ -135,6 +135,32 @@ func TestMutateWithoutRivalsUsesAllOfItsTime(t *testing.T) {
 	})
 }
 
+func TestMutateWithASlowFunctionRefusesOnlyTheCallersThatLackTime(t *testing.T) {
+	const callers, takes, timeout, want = 12, 500 * time.Millisecond, 4800 * time.Millisecond, 9
+	withDistantRow(t, func(t *testing.T, r *distantRow) {
+		mutate := process(r.Log, 1)
+		slow := func(v *foldtestv1.Route) error {
+			time.Sleep(takes) // virtual time
+			return nextPort(v)
+		}
+		var wg sync.WaitGroup
+		var stored atomic.Int32
+		for range callers {
+			wg.Go(func() {
+				if err := mutate(timeout, slow); err == nil {
+					stored.Add(1)
+				} else if !errors.Is(err, runtime.ErrNotWritten) {
+					t.Errorf("got %v, want ErrNotWritten", err)
+				}
+			})
+		}
+		wg.Wait()
+		if got := stored.Load(); got != want {
+			t.Errorf("%d calls of %v each are stored within %v, want %d", got, takes, timeout, want)
+		}
+	})
+}
+
 func TestMutateAfterAnotherCallersTurn(t *testing.T) {
 	for name, c := range map[string]struct {
 		overwritten, declines bool

@@ -85,13 +85,15 @@ type queue struct {
 
 // Caller is one call of Mutate. It is not safe for concurrent use.
 type Caller struct {
-	t     *Turns
-	key   string
-	q     *queue
-	turns uint64        // the queue's count when the caller last had a turn, or joined
-	began time.Time     // when it joined
-	took  time.Duration // its last function
-	given chan struct{} // closed when it gets the turn
+	t      *Turns
+	key    string
+	q      *queue
+	turns  uint64        // the queue's count when the caller last had a turn, or joined
+	began  time.Time     // when it joined
+	called bool          // its function has run
+	read   time.Duration // its first read
+	took   time.Duration // its last function
+	given  chan struct{} // closed when it gets the turn
 
 	// calling is true while its function runs, and since is when that last changed. t.mu guards both.
 	calling bool
@@ -117,6 +119,9 @@ func (t *Turns) Join(key string) *Caller {
 // Call runs the caller's function.
 func (c *Caller) Call(f func()) {
 	began := c.mark(true)
+	if !c.called {
+		c.called, c.read = true, began.Sub(c.began)
+	}
 	defer func() { c.took = c.mark(false).Sub(began) }()
 	f()
 }
@@ -170,11 +175,11 @@ func (c *Caller) await(ctx context.Context) error {
 	}
 }
 
-// needs returns the time that the caller must have left at the start of its turn. That is enough for a few slow
-// requests, but between a tenth and a half of what it had when it queued, unless even quick requests need more.
+// needs returns the time that the caller must have left at the start of its turn. That is enough for its function and a
+// few slow requests, but between a tenth and a half of what it had when it queued, unless quick requests need more.
 func (c *Caller) needs(queued, deadline time.Time) time.Duration {
-	read, had := queued.Sub(c.began), deadline.Sub(queued)
-	ample, least := slowerBy*max(read, c.q.pace), min(read, c.q.pace)*5/4
+	had := deadline.Sub(queued)
+	ample, least := c.took*5/4+slowerBy*max(c.read, c.q.pace), min(c.read, c.q.pace)*5/4
 	if c.q.written == nil { // it must read as well
 		least *= 2
 	}

@@ -2,6 +2,9 @@ package natskv_test
 
 import (
 	"context"
+	"net"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -76,4 +79,55 @@ func TestAClientLeavesItsServerOnlyAfterAnElectionWouldHaveEnded(t *testing.T) {
 			}
 		}
 	})
+}
+
+// twoServers connects to one server first, and to another one from then on.
+type twoServers struct {
+	first, later nats.Options
+	dials        atomic.Int32
+}
+
+func (s *twoServers) InProcessConn() (net.Conn, error) {
+	if s.dials.Add(1) == 1 {
+		return s.first.InProcessServer.InProcessConn()
+	}
+	return s.later.InProcessServer.InProcessConn()
+}
+
+func TestAClientLeavesEarlyOnlyIfAnotherServerReachesTheLeader(t *testing.T) {
+	for name, c := range map[string]struct {
+		electing bool
+		moves    uint64
+	}{"cut off": {false, 1}, "election": {true, 0}} {
+		natstest.Virtual(t, func(t *testing.T) {
+			var here, there natstest.Replicas
+			var servers twoServers
+			here.Claimed.Store(true)
+			testkit.Must(t, here.Tap(newRig(t, natskv.BucketConfig{}).Server, "KV_b")(&servers.first))
+			testkit.Must(t, there.Tap(newRig(t, natskv.BucketConfig{}).Server, "KV_b")(&servers.later))
+			nc := testkit.Value(natstest.Connect("nats://a.invalid,nats://b.invalid", nats.InProcessServer(&servers),
+				nats.SkipHostLookup()))
+			t.Cleanup(nc.Close)
+			js := testkit.Value(jetstream.New(nc))
+			b := testkit.Value(natskv.Bind(testkit.Context(t), js, "b", natskv.BucketConfig{}))
+
+			here.Electing.Store(true)
+			there.Electing.Store(c.electing)
+			ctx, cancel := context.WithTimeout(t.Context(), 9*time.Second)
+			defer cancel()
+			var callers sync.WaitGroup
+			for range 10 {
+				callers.Go(func() {
+					if _, err := b.Info(ctx); (err != nil) != c.electing {
+						t.Errorf("%s: Info returns %v, want an error only in an election", name, err)
+					}
+				})
+			}
+			callers.Wait()
+			const wantDials = 3 // the first, a probe, and the move or a second probe
+			if moves, dials := nc.Stats().Reconnects, servers.dials.Load(); moves != c.moves || dials != wantDials {
+				t.Errorf("%s: %d moves and %d dials, want %d and %d", name, moves, dials, c.moves, wantDials)
+			}
+		})
+	}
 }

@@ -44,7 +44,7 @@ const leastOverdue = 500 * time.Millisecond
 
 // Resend calls try, and again at each interval, until a call returns a result or ctx ends. Earlier calls keep waiting,
 // so a slow answer is not lost, and no copy is sent while the link is congested.
-// All calls have returned when resend does.
+// All calls have returned when Resend does.
 func Resend[T any](ctx context.Context, a API, every time.Duration, try func(context.Context) (T, error)) (T, error) {
 	type result struct {
 		value T
@@ -193,7 +193,7 @@ type Reach struct {
 
 	Imports Imports
 
-	// Stored is the highest revision that is known to be stored, and acked that of the latest acknowledgement.
+	// Stored is the highest revision that is known to be stored, and Acked that of the latest acknowledgement.
 	Stored, Acked atomic.Uint64
 	// Leaderless is when the bucket last seemed to have no leader. It is nil once one has answered.
 	Leaderless atomic.Pointer[time.Time]
@@ -276,48 +276,6 @@ func (r *Reach) Unanimity() bucket.Unanimity {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.unanimous
-}
-
-// tryAnotherServer reconnects if another known server may reach the bucket's leader. A server that is cut
-// off from its cluster keeps its clients, so nothing else would move them. Repeated moves back off to one a minute.
-//
-// From here an election looks the same, and a move would lose the replies of the writes that have waited for it. So the
-// silence must outlast one. stalled is how long the caller's request has waited since the last call.
-func (a API) tryAnotherServer(ctx context.Context, stream string, stalled time.Duration) {
-	isDue := a.Reach.outlastsElection(stalled) || bucket.IsShortLived(ctx) // a command's --timeout may end before that
-	if !isDue || !a.Conn.Opts.AllowReconnect || len(a.Conn.Servers()) <= 1 {
-		return
-	}
-	last, cancel := context.WithTimeout(ctx, stalled/8) // the election may have ended since the last request
-	defer cancel()
-	_, err := a.streamInfoOnce(last, stream, nil)
-	if err != nil && ctx.Err() == nil && a.Conn.IsConnected() && a.Reach.startMove() {
-		_ = a.Conn.ForceReconnect() // fails only on a closed connection
-	}
-}
-
-// outlastsElection notes a stalled request, and reports whether the leader has been silent for longer than an election.
-func (r *Reach) outlastsElection(stalled time.Duration) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	now := time.Now()
-	if now.Sub(r.stalled.Ended) > MaxBackoff {
-		r.stalled.Began = now.Add(-stalled)
-	}
-	r.stalled.Ended = now
-	return now.Sub(r.stalled.Began) >= moveWait
-}
-
-// startMove reports whether a move is due, and counts it if so.
-func (r *Reach) startMove() bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	mayHelp := r.replicated || r.cutOff
-	if !mayHelp || time.Since(r.movedAt) < backoff.Double(time.Second, r.moves, MaxBackoff) {
-		return false
-	}
-	r.moves, r.movedAt = r.moves+1, time.Now()
-	return true
 }
 
 func (r *Reach) noteCutOff() {

@@ -32,9 +32,6 @@ var (
 	_ = func(e *runtime.RebuildError) (string, string, uint64, uint64, bool, wrapsACause, hasAHint, error) {
 		return e.Stream, e.Version, e.First, e.Tail, e.Is(e), e, e, e.Err
 	}
-	_ = func(e *natskv.APIError) (int, uint16, string, error) {
-		return e.Code, e.ErrCode, e.Description, e
-	}
 	_ = func(e *natskv.PermissionError) (string, bool, string, bool, wrapsACause, hasAHint) {
 		return e.Subject, e.Subscribe, e.Allow, e.Denied(), e, e
 	}

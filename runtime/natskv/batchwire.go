@@ -298,17 +298,17 @@ func (o *batchAttempt) read(number int, msg *nats.Msg) (uint64, error) {
 		return 0, nil
 	}
 	var ack struct {
-		Error *APIError `json:"error"`
-		Seq   uint64    `json:"seq"`
-		Batch string    `json:"batch"`
-		Count int       `json:"count"`
+		Error *jsclient.Refusal `json:"error"`
+		Seq   uint64            `json:"seq"`
+		Batch string            `json:"batch"`
+		Count int               `json:"count"`
 	}
 	if err := json.Unmarshal(msg.Data, &ack); err != nil {
 		return 0, fmt.Errorf("%w: %w", jsclient.ErrUnparsable, err)
 	}
 	switch {
 	case ack.Error != nil:
-		refused.err = ack.Error
+		refused.err = newAPIError(ack.Error)
 		return 0, refused
 	case !last || ack.Batch != o.id || ack.Count != len(o.msgs) || ack.Seq < uint64(len(o.msgs)):
 		return 0, fmt.Errorf("%w: the server stored message %d at revision %d, outside the batch", errNoBatch, number, ack.Seq)

@@ -205,8 +205,8 @@ func (p *pipeline) record(msg *nats.Msg) {
 	}
 	p.waiting--
 	var ack struct {
-		Error *APIError `json:"error"`
-		Seq   uint64    `json:"seq"`
+		Error *jsclient.Refusal `json:"error"`
+		Seq   uint64            `json:"seq"`
 	}
 	err = json.Unmarshal(msg.Data, &ack)
 	a, op := &p.answers[i], &p.ops[i]
@@ -214,9 +214,10 @@ func (p *pipeline) record(msg *nats.Msg) {
 	case kvstream.Header(msg.Header, "Status") == "503":
 		a.Err = p.refused(op, natsperm.NoResponders(p.b.putPrefix+op.Key))
 	case err == nil && ack.Error != nil:
-		a.Err = p.refused(op, ack.Error)
-		p.calls[i].failure, p.calls[i].refusal = a.Err, ack.Error
-		p.next[i] = p.calls[i].step(refusalOf(ack.Error, fenceCheck{}, op.At.Seq()))
+		refusal := newAPIError(ack.Error)
+		a.Err = p.refused(op, refusal)
+		p.calls[i].failure, p.calls[i].refusal = a.Err, refusal
+		p.next[i] = p.calls[i].step(refusalOf(refusal, fenceCheck{}, op.At.Seq()))
 	case err != nil || ack.Seq == 0:
 		a.Err = &OutcomeUnknownError{Op: "write", Key: op.Key, Err: jsclient.ErrUnparsable}
 	default:

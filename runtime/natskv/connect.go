@@ -355,7 +355,7 @@ func (c *Conn) Capabilities(ctx context.Context) (Capabilities, error) {
 	if s == nil {
 		return Capabilities{}, fmt.Errorf("capabilities: %w", ErrNotConnected)
 	}
-	level := jsclient.New(s.js, 30*time.Second).ServerLevel(ctx)
+	level := jsclient.New(s.js, 30*time.Second, newAPIError).ServerLevel(ctx)
 	if err := ctx.Err(); err != nil {
 		return Capabilities{}, fmt.Errorf("capabilities: %w", err)
 	}

@@ -46,7 +46,17 @@ type PermissionError = natsperm.Error
 
 // APIError is an error response from the JetStream API. Code is the HTTP-like status, ErrCode the JetStream error
 // code, and Description the server's text.
-type APIError = jsclient.APIError
+type APIError struct {
+	Code        int    `json:"code"`
+	ErrCode     uint16 `json:"err_code"`
+	Description string `json:"description"`
+}
+
+func (e *APIError) Error() string {
+	return fmt.Sprintf("%s (%d, %d)", e.Description, e.Code, e.ErrCode)
+}
+
+func newAPIError(r *jsclient.Refusal) error { return jsclient.WithCode((*APIError)(r), r.ErrCode) }
 
 // isMismatch reports whether a message was refused because a condition failed, or could not be checked yet.
 func isMismatch(err error) bool {

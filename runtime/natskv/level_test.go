@@ -15,8 +15,8 @@ func TestWhichStreamsSplitBatches(t *testing.T) {
 	} {
 		for _, replicas := range []int{1, 3} {
 			c := &jetstream.StreamConfig{Replicas: replicas, Metadata: map[string]string{"_nats.ver": version}}
-			account := splitsBatches(c, &APIError{ErrCode: jsclient.CodeAccountFull})
-			server := splitsBatches(c, &APIError{ErrCode: jsclient.CodeInsufficient})
+			account := splitsBatches(c, newAPIError(&jsclient.Refusal{ErrCode: jsclient.CodeAccountFull}))
+			server := splitsBatches(c, newAPIError(&jsclient.Refusal{ErrCode: jsclient.CodeInsufficient}))
 			if account != (splitsForAccount && replicas == 1) || server != (replicas == 1) {
 				t.Errorf("%q with %d replicas: account splits: %v, server: %v", version, replicas, account, server)
 			}

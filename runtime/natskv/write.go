@@ -307,13 +307,13 @@ func (b *Bucket) publish(
 	}
 	var ack struct {
 		pubAck
-		Error *APIError `json:"error"`
+		Error *jsclient.Refusal `json:"error"`
 	}
 	if err := json.Unmarshal(reply.Data, &ack); err != nil {
 		return pubAck{}, &OutcomeUnknownError{Op: op, Key: key, Err: fmt.Errorf("%w: %w", jsclient.ErrUnparsable, err)}
 	}
 	if ack.Error != nil {
-		return pubAck{}, b.withLimit(ack.Error, jsclient.MessageSize(h, value))
+		return pubAck{}, b.withLimit(newAPIError(ack.Error), jsclient.MessageSize(h, value))
 	}
 	if ack.Seq == 0 {
 		return pubAck{}, &OutcomeUnknownError{Op: op, Key: key, Err: jsclient.ErrUnparsable}

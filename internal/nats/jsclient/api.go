@@ -25,6 +25,7 @@ type API struct {
 	Conn      *nats.Conn
 	Prefix    string // ends with a dot
 	timeout   time.Duration
+	newError  func(*Refusal) error
 	Reach     *Reach
 	Leftovers *Leftovers
 	Crowd     *pace.Crowd
@@ -35,10 +36,11 @@ type API struct {
 	Heartbeats bool
 }
 
-// New returns the API of js for one bucket. timeout bounds each request.
-func New(js jetstream.JetStream, timeout time.Duration) API {
+// New returns the API of js for one bucket. timeout bounds each request. newError converts an error response, and
+// must use [WithCode].
+func New(js jetstream.JetStream, timeout time.Duration, newError func(*Refusal) error) API {
 	return API{
-		Conn: js.Conn(), Prefix: jsapi.Prefix(js), timeout: timeout,
+		Conn: js.Conn(), Prefix: jsapi.Prefix(js), timeout: timeout, newError: newError,
 		Reach: new(Reach), Leftovers: new(Leftovers), Crowd: new(pace.Crowd), Line: new(atomic.Pointer[hedge.Line]),
 	}
 }
@@ -49,7 +51,7 @@ func (a API) IsDefault() bool { return a.Prefix == jetstream.DefaultAPIPrefix }
 var ErrUnparsable = errors.New("answer can't be parsed")
 
 // Request sends body as JSON until there is a reply, and decodes it into out. The request must be idempotent. An error
-// response is returned as an *APIError.
+// response is returned as an error with a [Code].
 func (a API) Request(ctx context.Context, subject string, body, out any) error {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
@@ -81,7 +83,7 @@ func (a API) Send(ctx context.Context, subject string, body, out any) (answer []
 		return nil, fmt.Errorf("request %s: %w", subject, err)
 	}
 	var refusal struct {
-		Error *APIError `json:"error"`
+		Error *Refusal `json:"error"`
 	}
 	if err := parseAnswer(subject, msg.Data, &refusal); err != nil {
 		return nil, err
@@ -93,7 +95,7 @@ func (a API) Send(ctx context.Context, subject string, body, out any) (answer []
 				a.Reach.NoteLeaderless()
 			}
 		}
-		return nil, refusal.Error
+		return nil, a.newError(refusal.Error)
 	}
 	return msg.Data, parseAnswer(subject, msg.Data, out)
 }

@@ -42,22 +42,28 @@ const (
 	CodeTooManyBatches       = 10210
 )
 
-// APIError is an error response from the JetStream API. Code is the HTTP-like status and ErrCode the JetStream error
-// code.
-type APIError struct {
+// Refusal is the error object of a JetStream response. Its error type is natskv.APIError, which this package can't
+// import.
+type Refusal struct {
 	Code        int    `json:"code"`
 	ErrCode     uint16 `json:"err_code"`
 	Description string `json:"description"`
 }
 
-func (e *APIError) Error() string {
-	return fmt.Sprintf("%s (%d, %d)", e.Description, e.Code, e.ErrCode)
+type codedError struct {
+	error
+	code uint16
 }
 
+func (e *codedError) Unwrap() error { return e.error }
+
+// WithCode wraps err, so that Code finds its JetStream error code.
+func WithCode(err error, code uint16) error { return &codedError{err, code} }
+
+// Code returns the JetStream error code of err, or 0.
 func Code(err error) uint16 {
-	var api *APIError
-	if errors.As(err, &api) {
-		return api.ErrCode
+	if e, ok := errors.AsType[*codedError](err); ok {
+		return e.code
 	}
 	return 0
 }

@@ -50,7 +50,7 @@ func isRefusal(reply *nats.Msg, err error) bool {
 		return !IsNoAnswer(err)
 	}
 	var ack struct {
-		Error *APIError `json:"error"`
+		Error *Refusal `json:"error"`
 	}
 	return json.Unmarshal(reply.Data, &ack) == nil && ack.Error != nil
 }

@@ -1,6 +1,7 @@
 package kvwatch
 
 import (
+	"errors"
 	"testing"
 	"time"
 
@@ -29,7 +30,8 @@ func TestWhatALogOnceAllowedStaysKnown(t *testing.T) {
 	if _, err := js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "b"}); err != nil {
 		t.Fatal(err)
 	}
-	stream := kvstream.New(kvstream.Config{API: jsclient.New(js, time.Minute), Name: "KV_b", Bucket: "b"})
+	newError := func(r *jsclient.Refusal) error { return jsclient.WithCode(errors.New(r.Description), r.ErrCode) }
+	stream := kvstream.New(kvstream.Config{API: jsclient.New(js, time.Minute, newError), Name: "KV_b", Bucket: "b"})
 	edit := func(change func(*jetstream.StreamConfig)) {
 		t.Helper()
 		s, err := js.Stream(ctx, "KV_b")

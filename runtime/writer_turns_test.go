@@ -161,6 +161,25 @@ func TestMutateWithASlowFunctionRefusesOnlyTheCallersThatLackTime(t *testing.T) 
 	})
 }
 
+func TestMutateRefusesNoCallerBecauseOfOneStalledWrite(t *testing.T) {
+	withDistantRow(t, func(t *testing.T, r *distantRow) {
+		r.stored = func() error {
+			time.Sleep(17 * turnTrip) // virtual time
+			return nil
+		}
+		mutate := process(r, 1)
+		var wg sync.WaitGroup
+		for range 5 {
+			wg.Go(func() {
+				if err := mutate(30*turnTrip, nextPort); err != nil {
+					t.Errorf("got %v, want a stored write", err)
+				}
+			})
+		}
+		wg.Wait()
+	})
+}
+
 func TestMutateAfterAnotherCallersTurn(t *testing.T) {
 	for name, c := range map[string]struct {
 		overwritten, declines bool

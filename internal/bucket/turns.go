@@ -1,6 +1,7 @@
 package bucket
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -76,9 +77,11 @@ type queue struct {
 	// line begins with the holder of the turn. turns counts those that have ended.
 	line  []*Caller
 	turns uint64
-	// written is what the last turn has handed on, or nil. pace is how long the latest acknowledged write took.
+	// written is what the last turn has handed on, or nil.
 	written *Written
-	pace    time.Duration
+	// lastWrite is how long the latest acknowledged write took. pace is the quicker of that and the request before it,
+	// since a single stall says nothing about the next write.
+	lastWrite, pace time.Duration
 	// lostAt is when a caller last lost a race.
 	lostAt time.Time
 }
@@ -179,7 +182,7 @@ func (c *Caller) await(ctx context.Context) error {
 // few slow requests, but between a tenth and a half of what it had when it queued, unless quick requests need more.
 func (c *Caller) needs(queued, deadline time.Time) time.Duration {
 	had := deadline.Sub(queued)
-	ample, least := c.took*5/4+slowerBy*max(c.read, c.q.pace), min(c.read, c.q.pace)*5/4
+	ample, least := c.took*5/4+slowerBy*cmp.Or(c.q.pace, c.read), min(c.read, c.q.pace)*5/4
 	if c.q.written == nil { // it must read as well
 		least *= 2
 	}
@@ -198,7 +201,8 @@ func (c *Caller) Pass(written *Written) {
 	c.t.mu.Lock()
 	defer c.t.mu.Unlock()
 	if written != nil && written != c.q.written {
-		c.q.pace = time.Since(c.since)
+		took := time.Since(c.since)
+		c.q.lastWrite, c.q.pace = took, min(took, cmp.Or(c.q.lastWrite, c.read))
 	}
 	isShared := time.Since(c.q.lostAt) < sharedFor
 	endsRun := written != nil && written.Run >= longestRun

@@ -164,6 +164,8 @@ func (a *adoption) answers(db *itemDB, dir string) map[string]string {
 // compare starts two new nodes, of which one may adopt the artifact's files. It returns their answers.
 func (a *adoption) compare(r itemRelease, follows, wantAdopted bool, more ...node.Option) map[string]string {
 	a.Helper()
+	// An audit can mark more rows as unconfirmed, and might finish on only one of the nodes before they are compared.
+	more = append(more, func(c *node.Config) { c.Repair.AuditEvery = -1 })
 	dir, replayDir := a.TempDir(), a.TempDir()
 	want := a.answers(a.open(r, follows, replayDir, append(more, a.replays)...), replayDir)
 	db := a.open(r, follows, dir, more...)

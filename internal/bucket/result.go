@@ -83,8 +83,8 @@ func (r Waited) applyTo(w *Write, _ time.Duration) {
 type KeyRead struct {
 	// Holds is true if the conditions may still hold. It is false if one has failed, or if a read has.
 	Holds bool
-	// Adopted is set if the read has changed the expected revision of a create, as when it finds a delete marker. It is
-	// the new revision, or the highest one in a batch. See [Adopt].
+	// Adopted holds a create's new expected revision, such as that of a delete marker, or 0 if it is unchanged.
+	// For a batch, it holds the highest one. See [Adopt].
 	Adopted uint64
 
 	// The other fields are only for a write with OwnKey, except that a batch that is found sets Own and Revision.

@@ -35,8 +35,8 @@ const (
 
 var errTurnTooLate = fmt.Errorf("too little time is left for the write: %w", context.DeadlineExceeded)
 
-// Written is the entry that the previous caller stored, which saves the next caller a read. It is stale if another
-// process has written the key since. Callers share it, and must not modify it.
+// Written passes a stored entry to the next caller, which can then skip its read. The entry is stale if another
+// process has written the key since. Callers must not modify it.
 type Written struct {
 	// Entry has the key, value, content type and version.
 	Entry kv.Entry

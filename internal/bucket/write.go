@@ -39,11 +39,11 @@ type Write struct {
 	Begins uint64
 	// Window is how long the leader recognizes the write's ID in another message, or 0 if it does not.
 	Window time.Duration
-	// Guarded is how long the write's compare-and-swap is sure to reject a second copy once the first is stored. If it
-	// is 0, the write is not sent again after a lost reply.
+	// Guarded limits retries after a lost reply: for this long, the compare-and-swap rejects a duplicate.
+	// Zero disables those retries.
 	Guarded time.Duration
-	// After is a revision that is known to be older than the write, or 0. A delete marker at or below it can't have
-	// deleted the write's own value.
+	// After holds a revision from before the write began, or 0. A create may retry over a delete marker up to this
+	// revision, since that marker can't have deleted the create's own value.
 	After uint64
 
 	plan plan

@@ -32,7 +32,7 @@ type API struct {
 	// Line sends urgent requests, and repeats a slow one over a second connection. It holds nil until the side bucket
 	// for session heartbeats is opened.
 	Line *atomic.Pointer[hedge.Line]
-	// Heartbeats is true if this client is the one of that side bucket.
+	// Heartbeats reports whether this client's bucket stores session heartbeats.
 	Heartbeats bool
 }
 
@@ -193,7 +193,7 @@ func (a API) streamInfoOnce(ctx context.Context, stream string, body any) (*jets
 	return &info, nil
 }
 
-// StoredMsg is a message that was read from a stream, in the JSON form of a STREAM.MSG.GET response.
+// StoredMsg holds a stream message. Its JSON tags match the STREAM.MSG.GET response.
 type StoredMsg struct {
 	Subject string    `json:"subject"`
 	Seq     uint64    `json:"seq"`

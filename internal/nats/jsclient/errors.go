@@ -42,8 +42,8 @@ const (
 	CodeTooManyBatches       = 10210
 )
 
-// Refusal is the error object of a JetStream response. Its error type is natskv.APIError, which this package can't
-// import.
+// Refusal holds the "error" field of a JetStream response. Package natskv converts it to an APIError, which this
+// package can't import.
 type Refusal struct {
 	Code        int    `json:"code"`
 	ErrCode     uint16 `json:"err_code"`

@@ -20,8 +20,8 @@ const (
 	removeTries = 20
 )
 
-// Leftovers are the consumers of this process whose deletion no server has confirmed. They count towards the stream's
-// limit, so a fleet that leaves one each can lock itself out.
+// Leftovers tracks consumers until the server confirms their deletion. Leaked consumers count towards the stream's
+// limit, so one for each node could lock a fleet out.
 type Leftovers struct {
 	mu    sync.Mutex
 	tries map[string]int

@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	// ResendEvery is the time between copies of an unanswered request. A request sent during an election is never
-	// answered.
+	// ResendEvery sets the retry interval for unanswered requests. Retries are needed because the server drops
+	// requests during an election.
 	ResendEvery = 2 * time.Second
 	// NoLeaderPause is the pause after an answer that says there is no leader.
 	NoLeaderPause = 250 * time.Millisecond
@@ -193,7 +193,7 @@ type Reach struct {
 
 	Imports Imports
 
-	// Stored is the highest revision that is known to be stored, and Acked that of the latest acknowledgement.
+	// Stored holds the highest known revision. Acked holds the revision of the latest acknowledged write.
 	Stored, Acked atomic.Uint64
 	// Leaderless is when the bucket last seemed to have no leader. It is nil once one has answered.
 	Leaderless atomic.Pointer[time.Time]

@@ -42,8 +42,8 @@ const (
 	HeaderBatchID     = "Nats-Batch-Id"
 	HeaderBatchSeq    = "Nats-Batch-Sequence"
 	HeaderBatchCommit = "Nats-Batch-Commit"
-	// HeaderBatchPlace is ours: "2/5" on the second of five messages. A mirror keeps it, and removes the server's
-	// headers.
+	// HeaderBatchPlace gives a message's position in its batch, such as "2/5". fold adds it because mirrors strip the
+	// server's own batch headers.
 	HeaderBatchPlace   = "Fold-Batch"
 	HeaderExpectedLast = "Nats-Expected-Last-Sequence"
 	// HeaderMsgID is the ID by which the server drops duplicates. It also keeps a batch from nats-server

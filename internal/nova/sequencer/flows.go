@@ -1,8 +1,8 @@
 package sequencer
 
 // Flow identifies batches that are admitted in submission order: those of one session or, for the zero value, all unary
-// appends. A flow's batches come after everything submitted before NewFlow, so that the remains of a lost connection can't
-// follow what is resent on the next one.
+// appends. A flow's batches come after everything that was queued before NewFlow. A lost session's batch that is still
+// waiting for buffer space is not queued yet, so it can follow its resent copy.
 type Flow struct{ id, after uint64 }
 
 // flows queues appends for admission. It is FIFO within a flow and deficit round robin across flows, so that each gets a

@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 func sameIncarnation(a, b LogIdentity) bool {
@@ -31,9 +33,7 @@ func TestIncarnationGolden(t *testing.T) {
 			"01" + "ffffffffffffffffff01" + "01" + "ffffffffffffffffff01" + "feffffffffffffffff01"},
 	} {
 		b := c.i.AppendBytes([]byte("x"))
-		if got := hex.EncodeToString(b[1:]); b[0] != 'x' || got != c.bytes {
-			t.Errorf("%s: %s, want %s", c.name, got, c.bytes)
-		}
+		testkit.Released(t, "a log's identity ("+c.name+")", string(b[:1])+hex.EncodeToString(b[1:]), "x"+c.bytes)
 		if back, err := ParseLogIdentity(b[1:]); err != nil || !sameIncarnation(back, c.i) {
 			t.Errorf("%s: read as %+v, %v", c.name, back, err)
 		}
@@ -116,8 +116,9 @@ func TestPendingAuditGolden(t *testing.T) {
 		{PendingAudit{allAuditReasons, math.MaxUint64}, "01" + "07" + "ffffffffffffffffff01", "identity+markers+listing up to revision 18446744073709551615"},
 	} {
 		b := c.o.AppendBytes([]byte("x"))
-		if got := hex.EncodeToString(b[1:]); b[0] != 'x' || got != c.bytes || c.o.String() != c.text {
-			t.Errorf("%v: bytes %s, want %s, text %q", c.o, got, c.bytes, c.text)
+		testkit.Released(t, "a pending audit", string(b[:1])+hex.EncodeToString(b[1:]), "x"+c.bytes)
+		if got := c.o.String(); got != c.text {
+			t.Errorf("got the text %q, want %q", got, c.text)
 		}
 		if back, err := ParsePendingAudit(b[1:]); err != nil || back != c.o {
 			t.Errorf("%v: read as %v, %v", c.o, back, err)

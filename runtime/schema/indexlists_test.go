@@ -3,6 +3,8 @@ package schema
 import (
 	"strings"
 	"testing"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // withLists returns a table that has one index with these options, or none.
@@ -42,9 +44,8 @@ func TestDefinitionsThroughLists(t *testing.T) {
 		{`fields: "slots.value.port"`, "slots.value.port(5{}.2.3?) repeated int32 INT"},
 		{`fields: "seen.value"`, "seen.value(7{}.2) repeated google.protobuf.Timestamp TIME"},
 	} {
-		if got := compileTables(t, withLists(c[0]))["M"].Indexes[0].Definition(); got != c[1] {
-			t.Errorf("%s: %q, want %q", c[0], got, c[1])
-		}
+		got := compileTables(t, withLists(c[0]))["M"].Indexes[0].Definition()
+		testkit.Released(t, "the definition of an index with "+c[0], got, c[1])
 	}
 }
 

@@ -207,9 +207,7 @@ max_value_bytes: 9
 on_reject: HALT
 on_age_out: DROP
 `
-	if record != want {
-		t.Errorf("record:\n%s\nwant:\n%s", record, want)
-	}
+	testkit.Released(t, "the schema record", record, want)
 	if diff := changesOf(record, record); len(diff) > 0 {
 		t.Errorf("a record differs from itself: %v", diff)
 	}
@@ -280,9 +278,7 @@ max_value_bytes: 0
 on_reject: KEEP_OLD
 on_age_out: KEEP
 `
-	if got := types.Record(); got != want {
-		t.Errorf("record:\n%s\nwant:\n%s", got, want)
-	}
+	testkit.Released(t, "the schema record", types.Record(), want)
 	presence := map[string]bool{"at": true, "inner.took": true}
 	for i := range types.Vars {
 		v := &types.Vars[i]

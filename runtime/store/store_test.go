@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 	"pgregory.net/rapid"
@@ -128,9 +129,7 @@ func TestRecordBytes(t *testing.T) {
 		{"all", kv.Update{Version: kv.Revision(1), Rejected: true, UnixNano: 1, ContentType: "t", Value: []byte("v")}, "\x78\x00\x00\x00\x00\x00\x00\x00\x01\x01\x01tv"},
 		{"a time before 1970 is not kept", kv.Update{UnixNano: -1}, "\x00"},
 	} {
-		if got := store.AppendRecord(nil, &c.u); string(got) != c.want {
-			t.Errorf("%s: %q, want %q", c.name, got, c.want)
-		}
+		testkit.Released(t, "a record ("+c.name+")", store.AppendRecord(nil, &c.u), c.want)
 	}
 }
 

@@ -12,6 +12,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/dynamicpb"
 	"google.golang.org/protobuf/types/known/typepb"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 func TestUnknown(t *testing.T) {
@@ -126,7 +128,6 @@ func TestAChangedTypeIsFoundAtAnyDepth(t *testing.T) {
 // Stores keep the meanings, and rebuild if one differs.
 func TestMeaningsKeepTheirTexts(t *testing.T) {
 	got := fmt.Sprint(Of(compile(t, "message Record { double a = 1; repeated E b = 2; }"), false).Meanings())
-	if want := `map["0" of p.E:value "1" of p.Record:optional double "2" of p.Record:repeated enum the codec:binary]`; got != want {
-		t.Errorf("got %s", got)
-	}
+	want := `map["0" of p.E:value "1" of p.Record:optional double "2" of p.Record:repeated enum the codec:binary]`
+	testkit.Released(t, "a projection's meanings", got, want)
 }

@@ -1,0 +1,35 @@
+package migrate
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/typedfold/fold/internal/row/rowcodec"
+	"github.com/typedfold/fold/internal/testkit"
+	matchedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/matched/v1"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+func TestFormatOfMetaRecords(t *testing.T) {
+	p := tablePlan{
+		table:  Table{Codec: testkit.Value(rowcodec.Compile(new(matchedv1.Site).ProtoReflect().Type()))},
+		stored: "old schema\n", storedFields: "old fields\n",
+		now: "schema\n", fields: "fields\n",
+		earlier: []string{"00ff"},
+		rules:   []byte("digest"), lenient: true,
+
+		refoldOnRollback: true,
+	}
+
+	var got []string
+	for _, op := range append(p.records(), p.rulesRecord()) {
+		got = append(got, string(op.Key)+"="+string(op.Value))
+	}
+	testkit.Released(t, "a table's meta records", strings.Join(got, ";"), ""+
+		"M.index.matched.v1.Site.0000000000000000=patterns checked;"+
+		"M.schema.matched.v1.Site=schema\njudge again: refold under way\n;"+
+		"M.fields.matched.v1.Site=fields\n;"+
+		"M.earlier.matched.v1.Site=00ff 27599e3b0447a66901f9839b;"+ // 12 bytes of the old records' SHA-256
+		"M.index.(rules)matched.v1.Site.0000000000000000=digest lenient")
+	testkit.Released(t, "the key of a table's owner field", store.MetaKey(MetaOwned+"t.Row"), "M.owned.t.Row")
+}

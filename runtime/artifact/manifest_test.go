@@ -83,9 +83,7 @@ func TestManifestIsWritten(t *testing.T) {
 	in.Files[0], in.Files[1] = in.Files[1], in.Files[0]
 	m, err := in.sealed()
 	testkit.Must(t, err)
-	if string(m.Bytes()) != wantThree {
-		t.Errorf("wrote\n%s", m.Bytes())
-	}
+	testkit.Released(t, "a manifest of schema 3", m.Bytes(), wantThree)
 	if d := differs(&m, &in); d != "" || m.Rank() != 42 || m.Size() != 9007199254740993 || !m.Created.Equal(time.Unix(1_700_000_000, 0)) || m.Schema != 3 {
 		t.Errorf("%s: %+v", d, m)
 	}

@@ -61,9 +61,7 @@ func TestWrittenForms(t *testing.T) {
 		{"tail empty", tail(""), "-"},
 		{"tail escaped", tail("a.b/c"), "a/2Eb.c"},
 	} {
-		if c.got != c.want {
-			t.Errorf("%s: %q, want %q", c.name, c.got, c.want)
-		}
+		testkit.Released(t, "a key's token ("+c.name+")", c.got, c.want)
 	}
 }
 

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"pgregory.net/rapid"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 func version(t testing.TB, hexBytes string) Version {
@@ -49,9 +51,7 @@ func TestCursorGolden(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			b := c.cursor.AppendBytes([]byte("x"))
-			if got := hex.EncodeToString(b[1:]); b[0] != 'x' || got != c.bytes {
-				t.Fatalf("bytes %s, want %s", got, c.bytes)
-			}
+			testkit.Released(t, "a cursor, after an x", hex.EncodeToString(b), "78"+c.bytes)
 			back, err := ParseCursor(b[1:])
 			if err != nil || back != c.cursor {
 				t.Fatalf("parsed %+v, %v", back, err)

@@ -48,12 +48,14 @@ func TestStoredBytes(t *testing.T) {
 		c := newClock()
 		g := acquire(t, leaseOf(t, b, `node-42 <a&b> "é"`, c))
 		const begin = `{"holder_id":"node-42 <a&b> \"é\"","acquired_at_unix":1718000000,"expires_at_unix":1718000300`
-		wantValue(t, b, begin+"}")
+		stored := func() []byte { return testkit.Value(b.Get(testkit.Context(t), key)).Value }
+		testkit.Released(t, "a lease", stored(), begin+"}")
 		c.advance(7 * time.Second)
 		if o, err := g.Complete(testkit.Context(t), kv.CursorAt(0xABCDEF)); o != lease.OutcomeRecorded || err != nil {
 			t.Fatal(o, err)
 		}
-		wantValue(t, b, begin+`,"completed_cursor_hex":"0000000000abcdef","completed_at_unix":1718000007}`)
+		const completed = `,"completed_cursor_hex":"0000000000abcdef","completed_at_unix":1718000007}`
+		testkit.Released(t, "a completed lease", stored(), begin+completed)
 		if r := g.Record(); *r.CompletedCursorHex != "0000000000abcdef" || r.ExpiresAtUnix != start+300 {
 			t.Errorf("%+v", r)
 		}

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -26,13 +25,10 @@ func TestPublishLayout(t *testing.T) {
 		wantPublished(t, tr, e, liveAt(logA, 1, 0x20))
 		name := "000000000000001f-" + e.m.Hash().String()[:16]
 		want := []string{"fleet/routes.manifest.json", "fleet/routes.manifests/" + name + ".json", "fleet/routes.payloads/" + name + ".tar"}
-		if got := keys(t, s); !slices.Equal(got, want) {
-			t.Errorf("the store holds %q, want %q", got, want)
-		}
+		testkit.Released(t, "an artifact's object names", strings.Join(keys(t, s), " "), strings.Join(want, " "))
 		raw, _, err := s.ReadPointer(testkit.Context(t), want[0])
-		if err != nil || !bytes.Equal(raw, e.m.Bytes()) {
-			t.Errorf("the pointer is not the manifest: %q, %v", raw, err)
-		}
+		testkit.Must(t, err)
+		testkit.Released(t, "the pointer, which is a copy of the manifest", raw, e.m.Bytes())
 		wantPointer(t, tr, e)
 	})
 }

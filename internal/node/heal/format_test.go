@@ -1,0 +1,53 @@
+package heal
+
+import (
+	"testing"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/natsperm"
+	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+func TestFormatOfExports(t *testing.T) {
+	_, e := newExporter(t)
+	scoped, err := NewArtifacts(e.Config, nil, testkit.Value(kv.Prefixes("w.", "n.")))
+	testkit.Must(t, err)
+
+	for _, c := range []struct{ format, got, want string }{
+		{"the key of a bucket's artifacts", e.own.key, "edge"},
+		{"the key of a scope's artifacts", scoped.own.key, "edge-fa8ad764b24d"},
+		{"an export lease's key", leaseKey(e.own), "export.edge"},
+		{"a request to any exporter", e.subject(e.own, 17, anyPeer), "_FOLD.edge.export.edge_17_any"},
+		{"a request to a busy exporter", e.subject(e.own, 17, busyPeer), "_FOLD.edge.export.edge_17_busy"},
+		{"a request to a group of exporters", e.subject(e.own, 17, group(42)), "_FOLD.edge.export.edge_17_42"},
+		{"an exporter's reply subject", natsperm.ExportReply("edge"), "_FOLD.edge.exporting."},
+		{"a request that names no artifact", noArtifact, "-"},
+		{"a failing exporter's reply", failingText, "failing"},
+	} {
+		testkit.Released(t, c.format, c.got, c.want)
+	}
+}
+
+func TestFormatOfPermit(t *testing.T) {
+	ctx, e := newExporter(t)
+	permit := Permit{Format: permitFormat, Log: 1, Revision: 2, Issued: 3, Written: 4}
+	const want = `{"format":1,"to_log":"1","to_revision":"2","issued":"3","to_written":"4"}`
+
+	testkit.Must(t, permit.Write(ctx, e.JS, "edge"))
+	var stored jetstream.KeyValueEntry
+	bucket, err := e.JS.KeyValue(ctx, "edge-permit")
+	if err == nil {
+		stored, err = bucket.Get(ctx, "adopt-log")
+	}
+	if err != nil {
+		t.Fatalf("the permit is not under its released key: %v", err)
+	}
+	testkit.Released(t, "the fleet's permit", stored.Value(), want)
+
+	testkit.Value(bucket.PutString(ctx, "adopt-log", want))
+	if got, ok, err := readPermit(ctx, e.JS, "edge"); got != permit || !ok || err != nil {
+		t.Errorf("read %+v, %v, %v; want %+v", got, ok, err, permit)
+	}
+}

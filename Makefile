@@ -37,7 +37,7 @@ RACE       = CGO_ENABLED=1 GORACE=halt_on_error=1 $(GO) test -race -vet=off $(TE
 test test-long testtools layouts luck luck-long race race-short checkgenerate vet api: export GOGC = 400
 
 # The last release, with which make api compares.
-RELEASED ?= befae0df
+RELEASED ?= 30e9ccdb
 
 .DEFAULT_GOAL := help
 
@@ -119,6 +119,10 @@ lint: ## Check formatting, proto style, and run staticcheck
 .PHONY: api
 api: ## Check that no exported name of the last release is gone or changed; RELEASED=commit
 	GO=$(GO) internal/tools/api.sh $(RELEASED)
+
+.PHONY: fixture
+fixture: ## Have a release write the data that make test opens from then on; RELEASED=commit
+	sh internal/proof/compat/testdata/fixture.sh $(RELEASED)
 
 # It is pinned here, since in tools/go.mod it would raise the dependencies of the other tools.
 .PHONY: vuln

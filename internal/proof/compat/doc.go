@@ -1,10 +1,12 @@
-// Package compat tests that data and programs of the first release, commit 7a67847, still work.
+// Package compat tests that the data and programs of releases still work. If a change breaks a test, fix the change:
+// don't edit a fixture, and don't replace deprecated names here.
 //
-// That commit wrote testdata/data.zip by running testdata/write, and generated testdata/old from testdata/old.proto.
-// The tests use only the API of that commit, and pass there too. If a change breaks one, fix the change: don't edit
-// the generated code, and don't replace deprecated names here.
+// Each folder testdata/releaseCOMMIT has a program, the code that the release's plugin generated for it, the data that
+// it wrote with that release, and its report of what it read back. This makes one, in a clone that has the commit:
 //
-// To extend the fixtures, edit the schema or the writer and run this in a clone that has the commit:
+//	make fixture RELEASED=COMMIT
 //
-//	sh internal/proof/compat/testdata/regenerate.sh
+// The first release, commit 7a67847, had no root package, so its fixture has another form. That commit wrote
+// testdata/data.zip by running testdata/write, and generated testdata/old from testdata/old.proto.
+// testdata/regenerate.sh repeats that.
 package compat

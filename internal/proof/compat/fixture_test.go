@@ -3,10 +3,8 @@
 package compat
 
 import (
-	"archive/zip"
 	"fmt"
 	"iter"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -31,10 +29,7 @@ type fixture struct {
 
 func unpack(t *testing.T) fixture {
 	t.Helper()
-	dir := t.TempDir()
-	z := testkit.Value(zip.OpenReader("testdata/data.zip"))
-	defer z.Close()
-	testkit.Must(t, os.CopyFS(dir, z))
+	dir := extract(t, "testdata/data.zip")
 	ns := natstest.New(t, natstest.Options{StoreDir: filepath.Join(dir, "nats")})
 	nc := testkit.Value(ns.Connect())
 	t.Cleanup(nc.Close)

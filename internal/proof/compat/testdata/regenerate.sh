@@ -1,5 +1,5 @@
 #!/bin/sh
-# Rewrites old/ and data.zip with the first release, and runs this package's tests against that release.
+# Rewrites old/ and data.zip with the first release.
 set -eu
 cd "$(dirname "$0")/../../../.."
 root=$PWD pkg=internal/proof/compat
@@ -18,4 +18,3 @@ mv $pkg/testdata/old/oldfold/old.fold.go $pkg/testdata/old/oldfold/oldfold.go
 
 go run ./$pkg/testdata/write $pkg/testdata/data.zip
 cp -R $pkg/testdata/old $pkg/testdata/data.zip "$root/$pkg/testdata"
-go test -vet=off ./$pkg

@@ -2,6 +2,7 @@ package artifact
 
 import (
 	"bytes"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -68,13 +69,12 @@ func three(t *testing.T) Manifest {
 	t.Helper()
 	scope, err := kv.Prefixes("w.", "n.")
 	testkit.Must(t, err)
-	h, err := Parse([]byte(wantThree))
-	testkit.Must(t, err)
+	h := Hash(testkit.Value(hex.DecodeString(hash1)))
 	return Manifest{
 		Backend: "pebble", Format: "pebble-24", Cursor: kv.Cursor{Version: kv.Revision(42), SeenEvicting: true, WrittenAt: 1},
 		Created: time.Unix(1_700_000_000, 999), Bucket: "hosts", Scope: scope, HasScope: true, Log: testLog,
 		Owed: kv.PendingAudit{Why: kv.AuditIdentity | kv.AuditMarkers, At: 7}, Schemas: map[string]string{"x.v1.Host": "key: n.{id} <&>\n"},
-		Files: []File{{Path: "data/sub/a", Hash: h.Files[0].Hash}, {Path: "data/000002.sst", Size: 9007199254740993, Hash: h.Files[0].Hash}},
+		Files: []File{{Path: "data/sub/a", Hash: h}, {Path: "data/000002.sst", Size: 9007199254740993, Hash: h}},
 	}
 }
 

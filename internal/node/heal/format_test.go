@@ -1,6 +1,8 @@
 package heal
 
 import (
+	"slices"
+	"strings"
 	"testing"
 
 	"github.com/nats-io/nats.go/jetstream"
@@ -50,4 +52,19 @@ func TestFormatOfPermit(t *testing.T) {
 	if got, ok, err := readPermit(ctx, e.JS, "edge"); got != permit || !ok || err != nil {
 		t.Errorf("read %+v, %v, %v; want %+v", got, ok, err, permit)
 	}
+}
+
+func TestFormatOfTurns(t *testing.T) {
+	ctx, e := newExporter(t)
+
+	// Each try picks a turn at random. The chance that 300 tries miss one of 8 is below 1e-16.
+	for range 300 {
+		testkit.Value(e.acquireTurn(ctx))
+	}
+
+	bucket := testkit.Value(e.JS.KeyValue(ctx, "edge-turns"))
+	keys := testkit.Value(bucket.Keys(ctx))
+	slices.Sort(keys)
+	testkit.Released(t, "the keys of the turns to download", strings.Join(keys, " "),
+		"download.0 download.1 download.2 download.3 download.4 download.5 download.6 download.7")
 }

@@ -6,7 +6,9 @@ import (
 	"testing"
 
 	"github.com/typedfold/fold/internal/nova"
+	"github.com/typedfold/fold/internal/nova/jslog"
 	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 func TestFormatOfForwarding(t *testing.T) {
@@ -38,4 +40,14 @@ func TestFormatOfForwarding(t *testing.T) {
 	if err := json.Unmarshal([]byte(want), &got); err != nil || got != full {
 		t.Errorf("read %+v, %v; want %+v", got, err, full)
 	}
+}
+
+func TestFormatOfSubject(t *testing.T) {
+	ctx := testkit.Context(t)
+	n, _ := testNode(t, natstest.New(t))
+	a := nova.Addr{Namespace: "bank", Stream: "ledger"}
+	testkit.Must(t, n.Create(ctx, a, jslog.Config{}))
+
+	s := testkit.Value(n.Stream(ctx, a))
+	testkit.Released(t, "the subject of requests to a leader", s.subject("n1"), "_NOVA.n1.bank.ledger")
 }

@@ -15,9 +15,11 @@ import (
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/client"
 	"github.com/typedfold/fold/internal/capability"
+	"github.com/typedfold/fold/internal/store/groups"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/store"
 	"github.com/typedfold/fold/runtime/store/pebblestore"
 	"github.com/typedfold/fold/server"
 )
@@ -72,8 +74,15 @@ func checkRowFile(t *testing.T, dir string) {
 	s := testkit.Value(pebblestore.Open(dir, pebblestore.Options{ReadOnly: true}))
 	defer s.Close()
 
-	if file, _ := capability.Groups(s); file == nil {
-		t.Error("the store does not use its row file with the groups of its indexes, want it to")
+	file, asOf := capability.Groups(s)
+	if file == nil {
+		t.Fatal("the store does not use its row file with the groups of its indexes, want it to")
+	}
+
+	var row store.Value
+	defer row.Release()
+	if _, ok := file.Row(groups.RefOf([]byte("djob\x00t1\x00a3")), asOf, &row); !ok {
+		t.Error("the row file can't return the row job.t1.a3, want it to")
 	}
 }
 

@@ -11,6 +11,11 @@ name=release$commit
 dir=$pkg/testdata/$name
 writer=$pkg/testdata/writerelease
 
+if git cat-file -e "HEAD:$dir/data.zip" 2>/dev/null; then
+	echo "the fixture of $commit is committed, and must stay as it is; set RELEASED to a new release" >&2
+	exit 1
+fi
+
 # The writer imports the newest fixture.
 newest=$(grep -o 'release[0-9a-f]\{8,\}' $writer/main.go)
 rename() { sed "s/${newest#release}/$commit/g" "$1"; }

@@ -39,6 +39,9 @@ type listing struct {
 	whole         bool // the scope is the whole bucket
 	before, after kv.LogInfo
 	keys          *sorter
+	// markers counts the keys that are left out of keys. With allMarkers there are none.
+	markers    *oldMarkers
+	allMarkers bool
 	// reserved holds the listed reserved keys, which the log counts but folds don't store.
 	reserved map[string]struct{}
 	highest  uint64
@@ -49,10 +52,24 @@ type listing struct {
 // list lists the bucket. planned is the log's expected creation time and before its latest known state. check returns
 // an error if the result no longer allows the operation. ttls may be nil. The caller must close the listing's keys.
 func (p *Repairer) list(ctx context.Context, planned int64, before kv.LogInfo, check func(*listing) error, ttls *ttlRecorder) (*listing, error) {
-	l := &listing{
+	l := p.newListing(planned, before)
+	l.allMarkers = p.o.Source != nil // a restore compares the markers with the rows of an artifact too
+	return p.listInto(ctx, l, check, ttls)
+}
+
+// newListing returns an empty listing that only counts the old markers of keys without a row.
+func (p *Repairer) newListing(planned int64, before kv.LogInfo) *listing {
+	keys := newSorter(p.scratch(), p.o.RunBytes)
+	return &listing{
 		planned: planned, whole: p.scope.IsAll(), before: before,
-		keys: newSorter(p.scratch(), p.o.RunBytes), reserved: map[string]struct{}{},
+		keys: keys, markers: newOldMarkers(p.fold, keys), reserved: map[string]struct{}{},
 	}
+}
+
+// listInto is list for a listing from newListing. It returns l.
+func (p *Repairer) listInto(
+	ctx context.Context, l *listing, check func(*listing) error, ttls *ttlRecorder,
+) (*listing, error) {
 	err := p.fillListing(ctx, l, ttls)
 	if err == nil {
 		err = check(l)
@@ -80,7 +97,7 @@ func (p *Repairer) fillListing(ctx context.Context, l *listing, ttls *ttlRecorde
 			l.reserved[k.Key] = struct{}{}
 			continue
 		}
-		if err := errors.Join(l.keys.add(k), ttls.see(ctx, k)); err != nil {
+		if err := errors.Join(l.add(k), ttls.see(ctx, k)); err != nil {
 			return fmt.Errorf("list the bucket: %w", err)
 		}
 		p.at.keys.Add(1)
@@ -92,11 +109,21 @@ func (p *Repairer) fillListing(ctx context.Context, l *listing, ttls *ttlRecorde
 	if l.after, err = p.log.Info(ctx); err != nil {
 		return fmt.Errorf("read the bucket's settings after the listing: %w", err)
 	}
+	if err := l.markers.finish(); err != nil {
+		return fmt.Errorf("list the bucket: %w", err)
+	}
 	// This count includes duplicates. If it is still too low, fail without sorting.
-	if seen := l.seen(l.keys.added()); !protocol.ListingPlausible(seen) {
+	if seen := l.seen(l.keys.added() + l.markers.count()); !protocol.ListingPlausible(seen) {
 		return &ImplausibleListingError{Bucket: l.after.Bucket, Listing: seen}
 	}
 	return nil
+}
+
+func (l *listing) add(k kv.KeyVersion) error {
+	if !l.allMarkers && isOldMarker(k, l.before.Last) {
+		return l.markers.add(k)
+	}
+	return l.keys.add(k)
 }
 
 // seen returns the input for protocol.ListingPlausible.
@@ -166,7 +193,7 @@ func (p *Repairer) walk(
 	rows, wanted := &rowStream{g: snap, left: ranges(p.scope)}, ranges(unlisted)
 	defer func() { err = errors.Join(err, rows.close()) }()
 	hasRow, err := rows.next()
-	hasKey := keys.next()
+	hasKey := l.markers.next(keys)
 	for n := 0; err == nil && (hasRow || hasKey); n++ {
 		if n%checkEvery == 0 && ctx.Err() != nil {
 			return ctx.Err()
@@ -205,14 +232,14 @@ func (p *Repairer) walk(
 			hasRow, err = rows.next()
 		}
 		if order >= 0 {
-			hasKey = keys.next()
+			hasKey = l.markers.next(keys)
 		}
 	}
 	if err = errors.Join(err, keys.err); err != nil {
 		return err
 	}
-	r.Listed = keys.n
-	return l.plausible(keys.n, r)
+	r.Listed = keys.n + l.markers.count()
+	return l.plausible(r.Listed, r)
 }
 
 // confirm guards against mass deletion. It returns the stale keys that may be deleted: all of them or, if a second
@@ -223,7 +250,7 @@ func (p *Repairer) confirm(ctx context.Context, stale *spill, first *listing, r 
 	if !again {
 		return stale, nil
 	}
-	second, err := p.list(ctx, first.planned, first.after, check, nil)
+	second, err := p.listInto(ctx, p.newListing(first.planned, first.after), check, nil)
 	if err != nil {
 		return nil, fmt.Errorf("second listing: %w", err)
 	}
@@ -249,10 +276,10 @@ func (l *listing) missing(ctx context.Context, stale, gone *spill) (listed uint6
 	if err != nil {
 		return 0, err
 	}
-	more := keys.next()
+	more := l.markers.next(keys)
 	for rows.next() {
 		order := 1
-		for ; more; more = keys.next() {
+		for ; more; more = l.markers.next(keys) {
 			if order = bytes.Compare(keys.key, rows.key); order >= 0 {
 				break
 			}
@@ -265,9 +292,9 @@ func (l *listing) missing(ctx context.Context, stale, gone *spill) (listed uint6
 		}
 	}
 	for more {
-		more = keys.next()
+		more = l.markers.next(keys)
 	}
-	return keys.n, errors.Join(rows.err, keys.err)
+	return keys.n + l.markers.count(), errors.Join(rows.err, keys.err)
 }
 
 // flagUnsure marks a row that is stale unless the key's last message is a value.

@@ -48,7 +48,8 @@ type Store interface {
 
 	// CleanUploads removes abandoned multipart uploads and temporary files under prefix that are
 	// older than olderThan. It may abort a live upload of that age, which then fails and leaves
-	// nothing. On S3 it does nothing if the credentials may not list uploads.
+	// nothing. On S3 it does nothing if the credentials may not list uploads. An upload whose start
+	// the service does not report counts as new.
 	CleanUploads(ctx context.Context, prefix string, olderThan time.Duration) error
 
 	// Close releases the store's local resources. Later calls return ErrClosed.
@@ -89,7 +90,7 @@ type Ranged interface {
 	GetFrom(ctx context.Context, key string, offset int64) (io.ReadCloser, Info, error)
 }
 
-// Object is an entry of a listing.
+// Object is an entry of a listing. If the service reports no time, ModTime is that of the listing.
 type Object struct {
 	Key     string
 	Size    int64

@@ -297,6 +297,9 @@ func (s *store) List(ctx context.Context, prefix string) iter.Seq2[objects.Objec
 				yield(objects.Object{}, s.kind(err))
 				return
 			}
+			if o.ModTime.Unix() <= 0 { // the service does not say, and callers remove what is old
+				o.ModTime = time.Now()
+			}
 			if !yield(objects.Object{Key: o.Key, Size: o.Size, ModTime: o.ModTime}, nil) {
 				return
 			}

@@ -192,7 +192,7 @@ func classify(err error) error {
 // clean aborts the multipart uploads that started more than olderThan ago. It does nothing without
 // the permission to list them, since many policies leave that work to a lifecycle rule.
 func (d *driver) clean(ctx context.Context, prefix string, olderThan time.Duration) error {
-	before := time.Now().Add(-olderThan)
+	now := time.Now()
 	pages := s3.NewListMultipartUploadsPaginator(d.client, &s3.ListMultipartUploadsInput{Bucket: &d.bucket, Prefix: &prefix})
 	var failed error
 	for pages.HasMorePages() {
@@ -204,7 +204,11 @@ func (d *driver) clean(ctx context.Context, prefix string, olderThan time.Durati
 			return errors.Join(failed, err)
 		}
 		for _, u := range page.Uploads {
-			if u.Initiated != nil && u.Initiated.After(before) {
+			started := aws.ToTime(u.Initiated)
+			if started.Unix() <= 0 { // the service does not say, so the upload may have just begun
+				started = now
+			}
+			if now.Sub(started) < olderThan {
 				continue
 			}
 			failed = errors.Join(failed, d.abort(ctx, u))

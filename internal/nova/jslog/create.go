@@ -32,7 +32,7 @@ const (
 // maxControls is bounded by the largest atomic batch of the server.
 const maxControls = 1000
 
-// Retention limits how much of a stream is kept. Zero values mean no limit. The leader applies it, because JetStream's own
+// Retention limits how much of a stream is kept. Zero values mean no limit. The nodes apply it, because JetStream's own
 // limits could remove a control message or the last frame, which holds the next sequence number.
 type Retention struct {
 	MaxAge     time.Duration
@@ -195,11 +195,6 @@ func (c Config) metadata() map[string]string {
 		m[metaMaxCount] = strconv.FormatUint(c.Retention.MaxRecords, 10)
 	}
 	return m
-}
-
-// Retention returns the retention from the stream's metadata.
-func (l *Log) Retention() (Retention, error) {
-	return retentionOf(l.stream.CachedInfo().Config.Metadata)
 }
 
 func retentionOf(m map[string]string) (r Retention, err error) {

@@ -208,18 +208,27 @@ func (l *Log) Current(ctx context.Context) error {
 
 // config returns the stream's current configuration, or the error of Current.
 func (l *Log) config(ctx context.Context) (jetstream.StreamConfig, error) {
-	now, err := l.lookUp(ctx, l.name)
+	info, err := l.info(ctx)
 	if err != nil {
 		return jetstream.StreamConfig{}, err
 	}
+	return info.Config, nil
+}
+
+// info returns the stream's current info, or the error of Current.
+func (l *Log) info(ctx context.Context) (*jetstream.StreamInfo, error) {
+	now, err := l.lookUp(ctx, l.name)
+	if err != nil {
+		return nil, err
+	}
 	config := now.CachedInfo().Config
 	if config.Metadata[metaCreation] != l.creation {
-		return config, fmt.Errorf("%w: it was deleted and recreated", ErrNotFound)
+		return nil, fmt.Errorf("%w: it was deleted and recreated", ErrNotFound)
 	}
 	l.replicas.Store(int32(config.Replicas))
 	l.ttl.Store(config.AllowMsgTTL)
 	l.setLocation(now.CachedInfo())
-	return config, nil
+	return now.CachedInfo(), nil
 }
 
 // epoch returns the epoch of a takeover that ended at sequence last.

@@ -147,6 +147,12 @@ func (v *leaderHost) expire() {
 	}
 }
 
+func (v *leaderHost) hasSessions() bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return len(v.local)+len(v.sessions) > 0
+}
+
 func (v *leaderHost) handle(m *nats.Msg) {
 	v.forwarded.Store(true)
 	<-v.ready

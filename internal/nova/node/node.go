@@ -16,6 +16,7 @@ import (
 	"github.com/nats-io/nuid"
 	"golang.org/x/sync/singleflight"
 
+	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/jslog"
 	"github.com/typedfold/fold/internal/nova/reader"
@@ -57,7 +58,7 @@ type Options struct {
 	RetryFor time.Duration
 	// ReadTimeout is how long a read that does not follow waits for the log; default 30 s.
 	ReadTimeout time.Duration
-	// RetainEvery is how often a leader applies its stream's retention; default 10 s.
+	// RetainEvery is how often retention is applied while frames are due; default 10 s.
 	RetainEvery time.Duration
 	Logger      *slog.Logger // default slog.Default()
 	// Now is the clock for record timestamps and retention; default time.Now.
@@ -129,6 +130,10 @@ func New(nc *nats.Conn, js jetstream.JetStream, o Options) (*Node, error) {
 	var err error
 	if n.ends, err = nc.Subscribe(subjectEnded, n.leadEnded); err != nil {
 		return nil, fmt.Errorf("nova node: subscribe to %s: %w", subjectEnded, err)
+	}
+	if err := n.startSweeper(jslog.NewClient(nc, js, 0), jsapi.Prefix(js)); err != nil {
+		_ = n.ends.Unsubscribe() // fails only with the connection
+		return nil, err
 	}
 	go n.followConnection(nc.StatusChanged(nats.RECONNECTING, nats.CONNECTED, nats.CLOSED))
 	return n, nil
@@ -213,6 +218,13 @@ func (n *Node) Delete(ctx context.Context, a nova.Addr) error {
 // List returns the streams of a namespace, or of all namespaces if it is "".
 func (n *Node) List(ctx context.Context, namespace string) ([]jslog.Description, error) {
 	return n.logs.List(ctx, namespace)
+}
+
+// cached returns the number of streams that the node has open.
+func (n *Node) cached() int {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return len(n.streams)
 }
 
 // forget drops the cached stream at an address.

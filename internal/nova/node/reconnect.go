@@ -108,15 +108,19 @@ func (w *wait) checkLeader() {
 // leaderLog is a log whose chains the node knows.
 type leaderLog struct {
 	sequencer.Log
-	n *Node
+	s *Stream
 }
 
 func (l leaderLog) Chain(node string, replies func(jslog.Reply)) (_ sequencer.Chain, err error) {
-	c := &chain{n: l.n, replies: replies, unanswered: map[uint64]struct{}{}}
+	c := &chain{n: l.s.n, unanswered: map[uint64]struct{}{}}
+	c.replies = func(r jslog.Reply) {
+		l.s.written.Store(true)
+		replies(r)
+	}
 	if c.Chain, err = l.Log.Chain(node, c.reply); err != nil {
 		return nil, err
 	}
-	l.n.chains.Store(c, nil)
+	c.n.chains.Store(c, nil)
 	return c, nil
 }
 

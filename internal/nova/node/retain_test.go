@@ -41,7 +41,7 @@ func TestRetentionKeepsMaxBytes(t *testing.T) {
 					}
 				}
 				before := describe()
-				if err := s.retain(ctx); err != nil {
+				if err := s.retain(ctx, new(retained)); err != nil {
 					t.Fatal(err)
 				}
 				after := describe()
@@ -92,7 +92,7 @@ func TestSmallMaxBytes(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := s.retain(ctx); err != nil {
+	if err := s.retain(ctx, new(retained)); err != nil {
 		t.Fatal(err)
 	}
 	if first := s.first(ctx, t); first != 98 {

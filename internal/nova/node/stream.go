@@ -25,6 +25,8 @@ type Stream struct {
 	turn chan struct{} // lock for looking up the leader or taking over
 	// suspect is set when a request to the leader failed. Ready then checks that the stream accepts writes.
 	suspect atomic.Bool
+	// written is set when the local leader's write ends, and cleared by its maintenance.
+	written atomic.Bool
 
 	mu       sync.Mutex
 	leader   *sequencer.Leader // nil unless this node leads
@@ -235,7 +237,7 @@ func (s *Stream) lead(ctx context.Context) (local, error) {
 	s.mu.Lock()
 	s.leader, s.serves = nil, v
 	s.mu.Unlock()
-	l, err := sequencer.Start(ctx, leaderLog{sequencer.OfJetStream(s.log), s.n}, s.n.leaderOptions(v))
+	l, err := sequencer.Start(ctx, leaderLog{sequencer.OfJetStream(s.log), s}, s.n.leaderOptions(v))
 	if err != nil {
 		v.close()
 		go v.leave(err)
@@ -257,10 +259,17 @@ func (s *Stream) lead(ctx context.Context) (local, error) {
 func (s *Stream) watch(l *sequencer.Leader, v *leaderHost) {
 	t := time.NewTicker(s.n.o.RetainEvery)
 	defer t.Stop()
+	var r retained
+	var idle time.Duration // since the last maintenance
 	for {
 		select {
 		case <-t.C:
-			until(l.Done(), s.n.o.RetainEvery, s.maintain)
+			idle += s.n.o.RetainEvery
+			active := s.written.Swap(false) || v.hasSessions() // a session must learn of a deletion
+			if active || r.due(s.n.o.Now) || idle >= idlePause(s.n.cached(), s.n.o.RetainEvery) {
+				idle = 0
+				until(l.Done(), s.n.o.RetainEvery, func(ctx context.Context) { s.maintain(ctx, &r) })
+			}
 			v.expire()
 		case <-l.Done():
 			v.close()
@@ -294,22 +303,38 @@ func until(done <-chan struct{}, after time.Duration, f func(context.Context)) {
 }
 
 // maintain checks that the stream exists and applies its retention.
-func (s *Stream) maintain(ctx context.Context) {
-	if !s.check(ctx) {
-		return
-	}
-	if err := s.retain(ctx); err != nil && ctx.Err() == nil {
-		s.n.o.Logger.Warn("nova: applying retention failed", "stream", s.log.Addr().String(), "err", err)
+func (s *Stream) maintain(ctx context.Context, r *retained) {
+	s.mu.Lock()
+	s.checked = time.Now()
+	s.mu.Unlock()
+
+	switch err := s.retain(ctx, r); {
+	case errors.Is(err, jslog.ErrNotFound):
+		s.n.drop(s)
+	case err != nil:
+		s.written.Store(true) // so that the next tick tries again
+		if ctx.Err() == nil && s.n.nc.IsConnected() {
+			s.n.o.Logger.Warn("nova: applying retention failed", "stream", s.log.Addr().String(), "err", err)
+		}
 	}
 }
 
-// check drops the stream and returns false if it was deleted or recreated. It returns true if NATS does not respond.
-func (s *Stream) check(ctx context.Context) (there bool) {
-	there = !errors.Is(s.log.Current(ctx), jslog.ErrNotFound)
-	if !there {
+// retain applies the stream's current retention.
+func (s *Stream) retain(ctx context.Context, r *retained) error {
+	u, err := s.log.Usage(ctx)
+	if err != nil {
+		return err
+	}
+
+	r.observe(u)
+	return r.apply(ctx, s.log, s.n.o.Now)
+}
+
+// check drops the stream if it was deleted or recreated.
+func (s *Stream) check(ctx context.Context) {
+	if errors.Is(s.log.Current(ctx), jslog.ErrNotFound) {
 		s.n.drop(s)
 	}
-	return there
 }
 
 // retire stops serving a deleted stream, because a recreated one uses the same subject. It does not wait for the leader,
@@ -329,16 +354,17 @@ func (s *Stream) retire() {
 	}
 }
 
-// checkIfDue starts a check for deletion if one is due and no local leader does it.
+// checkIfDue starts a check for deletion if one is due. The maintenance of a local leader counts as one.
 func (s *Stream) checkIfDue(every time.Duration) {
 	s.mu.Lock()
-	due := s.leader == nil && time.Since(s.checked) > every
+	since := time.Since(s.checked)
+	due := since > 2*every || s.leader == nil && since > every
 	if due {
 		s.checked = time.Now()
 	}
 	s.mu.Unlock()
 	if due {
-		go until(nil, every, func(ctx context.Context) { s.check(ctx) })
+		go until(nil, every, s.check)
 	}
 }
 

@@ -29,9 +29,9 @@ type setupFlags struct {
 }
 
 func (p *program) bucketVerb() *cobra.Command {
-	c := &cobra.Command{Use: "bucket", Short: "Create, check or remove a bucket with its side buckets", Args: cobra.NoArgs}
+	c := &cobra.Command{Use: "bucket", Short: "Create, check, compact or remove a bucket", Args: cobra.NoArgs}
 	c.RunE = func(c *cobra.Command, _ []string) error { return c.Help() }
-	c.AddCommand(p.createBucketVerb(), p.checkBucketVerb(), p.removeBucketVerb())
+	c.AddCommand(p.createBucketVerb(), p.checkBucketVerb(), p.compactBucketVerb(), p.removeBucketVerb())
 	return c
 }
 
@@ -135,7 +135,8 @@ func (p *program) checkBucketVerb() *cobra.Command {
 	f := &setupFlags{}
 	c := p.setupVerb(f, "check NAME", "Show what is wrong with a bucket, and fix it or change its settings",
 		`Check the server's version, the bucket's settings, its side buckets, the room in the account, and a mirror against its
-origin. It exits with 1 for a problem, and otherwise with 3 if something could not be checked.
+origin. It notes when delete markers take much of the bucket.
+It exits with 1 for a problem, and otherwise with 3 if something could not be checked.
 
 A setting that you give as a flag is checked too, so --fix --replicas 3 gives the bucket and its side buckets three replicas.
 Without such flags, --fix changes only side buckets and mirrors.`,
@@ -190,11 +191,8 @@ bucket that has the name of a side bucket. For a mirror, it keeps the origin and
 
 // reportSetup prints a report, and returns the error for its exit code.
 func (p *program) reportSetup(r *setup.Report, err error) error {
-	var h interface{ Hint() string }
-	if errors.Is(err, nats.ErrPermissionViolation) && errors.As(err, &h) {
-		return &cli.Error{Code: cli.ExitUnreachable, Err: err, Advice: h.Hint()}
-	} else if err != nil {
-		return err
+	if err != nil {
+		return setupError(err)
 	}
 	p.directFindings(r)
 	p.Print(r, func(w io.Writer) { printSetup(w, r, p.Width) })
@@ -205,6 +203,15 @@ func (p *program) reportSetup(r *setup.Report, err error) error {
 		return errReported
 	}
 	return &cli.Error{Code: cli.ExitUnreachable, Err: errReported}
+}
+
+// setupError returns an error of package setup with its exit code. It keeps that package's hint for a denied request.
+func setupError(err error) error {
+	var h interface{ Hint() string }
+	if errors.Is(err, nats.ErrPermissionViolation) && errors.As(err, &h) {
+		return &cli.Error{Code: cli.ExitUnreachable, Err: err, Advice: h.Hint()}
+	}
+	return err
 }
 
 func (p *program) directFindings(r *setup.Report) {

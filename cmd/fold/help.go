@@ -84,6 +84,13 @@ var examples = map[string][]string{
 		"# Give the bucket and its side buckets three replicas",
 		"fold bucket check edge --fix --replicas 3",
 	},
+	"fold bucket compact": {
+		"# Count the markers that are older than a week",
+		"fold bucket compact edge --dry-run",
+		"",
+		"# In a scheduled job, remove those that are older than three days",
+		"fold bucket compact edge --older-than 72h --yes",
+	},
 	"fold bucket remove": {
 		"# See what would be deleted",
 		"fold bucket remove edge --dry-run",

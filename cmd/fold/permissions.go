@@ -30,7 +30,7 @@ from which these roles can't change the bucket: reader, syncer, node, observer a
 
   reader     runs folds, and reads and lists keys
   writer     also writes keys, and can fence
-  owner      also runs fold bucket, which creates, changes and removes the bucket and its side buckets
+  owner      also runs fold bucket, which creates, changes, compacts and removes the bucket and its side buckets
   fencer     reads and installs the fencing token, but can't write rows or run a fold
   syncer     lets a reader call Sync on a replicated bucket
   node       joins the fleet; add it to the role that runs the fold

@@ -191,6 +191,7 @@ var everyVerb = []struct {
 	{"fleet forget --bucket test --missing", 0, false},
 	{"bucket create other", 0, false},
 	{"bucket check test", 0, false},
+	{"bucket compact test --dry-run", 1, false},
 	{"bucket remove test --dry-run", 0, false},
 	{"token test", 0, false},
 	{"fence test --clear", 0, false},

@@ -124,6 +124,7 @@ func SetupRights(bucket string) []Right {
 	rights := []Right{
 		{apiPrefix + "STREAM.LIST", owner, "Add up the room that the account's streams reserve"},
 		{apiPrefix + "STREAM.DELETE.KV_" + bucket, owner, "Remove the bucket"},
+		{apiPrefix + "STREAM.PURGE.KV_" + bucket, owner, "Remove its old delete markers"},
 	}
 	for _, k := range side.Kinds() {
 		stream := k.Stream(bucket)

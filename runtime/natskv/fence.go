@@ -189,13 +189,13 @@ func (b *Bucket) fenceLimitError(err error) error {
 			"allow values of 1024 bytes or more: run "+b.stream.FixCommand("--max-value-size 1024")
 	case full && strings.Contains(api.Description, "maximum bytes"):
 		no.Setting, no.Advice = "MaxBytes",
-			fmt.Sprintf("delete rows and run `nats kv compact %s`, or raise the limit that %s shows, "+
-				"by adding --fix and a larger --max-bytes", b.name, b.api.CheckCommand(b.stream.Name))
+			fmt.Sprintf("raise the limit that %s shows, by adding --fix and a larger --max-bytes%s",
+				b.api.CheckCommand(b.stream.Name), b.stream.MarkersHint())
 	case full && strings.Contains(api.Description, "maximum messages"):
 		no.Setting, no.Advice = "MaxMsgs",
-			fmt.Sprintf("delete rows and run `nats kv compact %s`, or remove the limit: "+
-				"`nats stream edit %s --max-msgs=-1`", b.name, b.stream.Name)
-		no.Advice += b.stream.EditWarning()
+			fmt.Sprintf("remove the limit that %s shows: `nats stream edit %s --max-msgs=-1`",
+				b.api.CheckCommand(b.stream.Name), b.stream.Name)
+		no.Advice += b.stream.EditWarning() + b.stream.MarkersHint()
 	default:
 		return err
 	}

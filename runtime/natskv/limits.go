@@ -37,7 +37,7 @@ func (b *Bucket) withLimit(err error, size int64) error {
 	case isFull(err):
 		return &limitError{err, "the bucket is full; " + b.api.CheckCommand(b.stream.Name) +
 			" shows its limits, and raises its size with --fix --max-bytes" +
-			b.stream.CreateKeyValueWarning()}
+			b.stream.CreateKeyValueWarning() + b.stream.MarkersHint()}
 	case isOutOfStorage(err):
 		return &limitError{err, hintStorage}
 	}

@@ -74,6 +74,7 @@ func (b *Bucket) dataFindings(ctx context.Context, info *jetstream.StreamInfo) [
 			all = append(all, b.unchecked(b.stream, "subjects", err))
 		} else {
 			all = slices.Concat(all, b.sizeFindings(ctx, bound, &info.Config), b.fenceFindings(ctx, bound, &info.Config))
+			all = append(all, b.markerFindings(ctx, bound, info)...)
 		}
 	}
 	return slices.Concat(all, b.limitFindings(info), b.featureFindings(info))
@@ -144,6 +145,11 @@ func (b *Bucket) limitFindings(info *jetstream.StreamInfo) (all []Finding) {
 	return all
 }
 
+// canReplicate reports whether the bucket has one replica, in a cluster that has servers for three.
+func (b *Bucket) canReplicate(info *jetstream.StreamInfo) bool {
+	return info.Config.Replicas == 1 && jsapi.Clustered(info) && len(b.js.Conn().Servers()) >= 3
+}
+
 // featureFindings notes what the bucket's settings rule out.
 func (b *Bucket) featureFindings(info *jetstream.StreamInfo) (all []Finding) {
 	c := &info.Config
@@ -153,7 +159,7 @@ func (b *Bucket) featureFindings(info *jetstream.StreamInfo) (all []Finding) {
 	if c.Mirror != nil {
 		return nil
 	}
-	if c.Replicas == 1 && jsapi.Clustered(info) && len(b.js.Conn().Servers()) >= 3 {
+	if b.canReplicate(info) {
 		note("availability", "to survive the loss of a server", "--replicas 3", "is on only one server of its cluster")
 	}
 	if discardsOld(c) {

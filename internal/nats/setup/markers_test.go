@@ -1,0 +1,107 @@
+package setup
+
+import (
+	"context"
+	"iter"
+	"math"
+	"sort"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/fold/failure"
+	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// markersNote returns what a check says of the markers, or the zero value.
+func (s shop) markersNote() Finding {
+	for _, f := range testkit.Value(s.Check(testkit.Context(s), Wanted{})).Findings {
+		if f.Topic == markersTopic {
+			return f
+		}
+	}
+	return Finding{}
+}
+
+func TestCheckNotesMarkersBeforeTheBucketIsFull(t *testing.T) {
+	inShop(t, func(c *config) { c.MaxMsgs = 200 }, func(s shop) {
+		s.write("row", 60, "")
+		s.churn("gone", 10)
+		if f := s.markersNote(); f.Text != "" {
+			s.Errorf("got %q for 10 markers, want no note", f.Text)
+		}
+
+		s.churn("gone", 80)
+		time.Sleep(2 * time.Minute)
+		f := s.markersNote()
+		for _, want := range []string{"80 of its 140 keys", "40% of its limit", "bucket compact shop --older-than 1m"} {
+			if !strings.Contains(f.Text+f.Hint, want) {
+				s.Errorf("got %q with the hint %q, want %q", f.Text, f.Hint, want)
+			}
+		}
+		if r := testkit.Value(s.Check(testkit.Context(s), Wanted{})); !r.OK {
+			s.Errorf("got %+v, want a check that passes", r.Findings)
+		}
+
+		s.write("more", 60, "")
+		_, err := s.bound().Put(testkit.Context(s), "new", []byte("v"), kv.PutOptions{})
+		if hint := failure.Hint(err); !strings.Contains(hint, "`fold bucket compact shop`") {
+			s.Errorf("a full bucket gives the hint %q, want one with fold bucket compact", hint)
+		}
+	})
+}
+
+func TestRoomOfDeletedKeysIncludesTheirHistory(t *testing.T) {
+	// Each of 100 deleted keys has two values of 1,000 bytes, and a marker of 100.
+	got := roomOf(100, 100, &jetstream.StreamState{NumSubjects: 100, Msgs: 300, Bytes: 210_000})
+	if got.Messages != 300 || got.Bytes != 210_000 {
+		t.Errorf("got %+v, want the whole bucket", got)
+	}
+}
+
+func TestCensusOfALargeBucket(t *testing.T) {
+	const messages = 400_000
+	for name, layout := range map[string]struct {
+		isMarker func(i int) bool
+		// overwritten is the number of revisions before the last message.
+		overwritten uint64
+	}{
+		"mixed":                   {isMarker: func(i int) bool { return i%4 != 0 }},
+		"rows first":              {isMarker: func(i int) bool { return i >= messages/4 }},
+		"markers first":           {isMarker: func(i int) bool { return i < messages*3/4 }},
+		"a few rows, then a beat": {isMarker: func(i int) bool { return i >= 2000 }, overwritten: 100_000_000},
+	} {
+		revisionOf := func(i int) uint64 { return uint64(i+1) + uint64(i/(messages-1))*layout.overwritten }
+		read := 0
+		list := func(_ context.Context, after uint64) iter.Seq2[kv.KeyVersion, error] {
+			return func(yield func(kv.KeyVersion, error) bool) {
+				for i := sort.Search(messages, func(i int) bool { return revisionOf(i) > after }); i < messages; i++ {
+					k := kv.KeyVersion{Key: "k", Version: kv.Revision(revisionOf(i)), Op: kv.OpPut}
+					if layout.isMarker(i) {
+						k.Op = kv.OpDelete
+					}
+					if read++; !yield(k, nil) {
+						return
+					}
+				}
+			}
+		}
+
+		var want float64
+		for i := range messages {
+			if layout.isMarker(i) {
+				want++
+			}
+		}
+
+		state := jetstream.StreamState{Msgs: messages, FirstSeq: 1, LastSeq: revisionOf(messages - 1)}
+		got, exact, err := takeCensus(testkit.Context(t), list, &jetstream.StreamInfo{State: state})
+		if err != nil || exact || math.Abs(got.markers-want) > messages/7 || read > listedMessages {
+			t.Errorf("%s: got %.0f markers from %d reads (exact %v, %v), want about %.0f from at most %d",
+				name, got.markers, read, exact, err, want, listedMessages)
+		}
+	}
+}

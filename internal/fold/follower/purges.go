@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/capability"
+	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/sys/jitter"
@@ -141,7 +142,7 @@ func (d *purgeDetector) countSigns(info kv.LogInfo, keeps bool) (s protocol.Purg
 		s.RemovedAudited, s.Removed = d.removed, info.Last-info.Messages
 	}
 	d.keys = s.Keys
-	if s.Keys < s.KeysBefore && d.fallIsRoutine() {
+	if s.Keys < s.KeysBefore && (d.fallIsRoutine() || d.markersWereRemoved()) {
 		s.KeysBefore = s.Keys
 	}
 	return s
@@ -155,6 +156,18 @@ func (d *purgeDetector) fallIsRoutine() bool {
 	}
 	d.falls, d.fell = d.falls+1, time.Now()
 	return d.f.late.on || d.falls > routineFalls
+}
+
+// markersWereRemoved reports whether the bucket has a recent record of a removal of markers, as fold bucket compact
+// writes. That explains a fall of the key count.
+func (d *purgeDetector) markersWereRemoved() bool {
+	log := trim.LogOf(d.f.cfg.Watcher)
+	if log == nil {
+		return false
+	}
+
+	state, err := log.LocalState(d.f.ctx)
+	return err == nil && state.Early.UpTo != 0 && state.EarlyAge < trim.Life
 }
 
 // canPurge reports whether the bucket allows purges. It assumes so until the settings are read.

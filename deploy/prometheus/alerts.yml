@@ -323,6 +323,15 @@ groups:
           description: These nodes are dead, or cut off and serving old rows. fold top --bucket names them.
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldnodesmissing
 
+      - alert: FoldBucketFilling
+        expr: max by (namespace, job, bucket) (fold_bucket_used_ratio) > 0.8
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Bucket {{ $labels.bucket }} is {{ $value | humanizePercentage }} full
+          description: At its limit it refuses writes. Deleted keys take room too, and fold bucket check shows how much.
+          runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldbucketfilling
+
   - name: nova
     rules:
       - alert: NovaNotReady

@@ -244,6 +244,27 @@ tests:
               description: Less than 5% or 512 MiB is free. By default, commits fail below 256 MiB.
               runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#folddisklow
 
+  # The nodes of a bucket give one alert, whatever their folds are named. Cleaners keep the registry near the threshold.
+  - interval: 1m
+    input_series:
+      - series: fold_bucket_used_ratio{instance="a", bucket="edge", fold="edge"}
+        values: 0.7x4 0.85x19 0.1x5
+      - series: fold_bucket_used_ratio{instance="b", bucket="edge", fold="routes"}
+        values: 0.7x4 0.84x19 0.1x5
+      - series: fold_bucket_used_ratio{instance="a", bucket="registry", fold="registry"}
+        values: 0.7x9 0.81 0.7x9 0.81 0.7x8
+    alert_rule_test:
+      - {alertname: FoldBucketFilling, eval_time: 19m}
+      - {alertname: FoldBucketFilling, eval_time: 25m}
+      - alertname: FoldBucketFilling
+        eval_time: 21m
+        exp_alerts:
+          - exp_labels: {bucket: edge, severity: warning}
+            exp_annotations:
+              summary: Bucket edge is 85% full
+              description: At its limit it refuses writes. Deleted keys take room too, and fold bucket check shows how much.
+              runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldbucketfilling
+
   - interval: 15s
     input_series:
       - series: fold_export_at_risk{instance="a", fold="edge"}

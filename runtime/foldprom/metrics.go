@@ -52,6 +52,11 @@ var metrics = []metric{
 	define("fold_head_revision", "The bucket's highest known revision.", func(s *scrape) { s.set(float64(s.Head)) }),
 	define("fold_pending_updates", "The server's latest count of undelivered updates.", func(s *scrape) { s.set(float64(s.Pending)) }),
 	define("fold_behind_seconds", "How long the oldest unapplied revision has been known.", func(s *scrape) { s.set(age(s.BehindSince)) }),
+	define("fold_bucket_used_ratio", "Share in use of the limit at which the bucket refuses writes.", func(s *scrape) {
+		if s.BucketUsed > 0 {
+			s.set(s.BucketUsed)
+		}
+	}),
 
 	define("fold_flush_busy_seconds", "How long the longest-running call has run.", busy, "part"),
 	define("fold_flush_duration_seconds", "Time per commit, over all attempts.", func(s *scrape) {

@@ -154,3 +154,16 @@ func (f *Follower) FenceLacksBatches() bool {
 	info := &f.log.latest.Load().info
 	return info.Fenced && !info.Batches
 }
+
+// usedLasts is how long a reading tells how full the log is. A node that is cut off must not go on reporting a bucket
+// that has room again.
+const usedLasts = 10 * time.Minute
+
+// LogUsed returns kv.LogInfo.Used of the latest reading, or 0 if there is no recent one.
+func (f *Follower) LogUsed() float64 {
+	latest := f.log.latest.Load()
+	if time.Since(latest.at) > usedLasts {
+		return 0
+	}
+	return latest.info.Used
+}

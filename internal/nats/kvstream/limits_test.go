@@ -35,3 +35,26 @@ func TestLimits(t *testing.T) {
 		t.Errorf("%+v", info)
 	}
 }
+
+func TestUsedShareOfTheLimitThatRefusesWrites(t *testing.T) {
+	for name, c := range map[string]struct {
+		discard         jetstream.DiscardPolicy
+		bytes, messages int64
+		want            float64
+	}{
+		"bytes":               {jetstream.DiscardNew, 1000, -1, 0.25},
+		"messages":            {jetstream.DiscardNew, -1, 10, 0.5},
+		"bytes are nearer":    {jetstream.DiscardNew, 250, 10, 1},
+		"messages are nearer": {jetstream.DiscardNew, 1000, 10, 0.5},
+		"no limit":            {jetstream.DiscardNew, -1, -1, 0},
+		"old ones go":         {jetstream.DiscardOld, 1000, 10, 0},
+	} {
+		info := new(Stream).LogInfo(&jetstream.StreamInfo{
+			Config: jetstream.StreamConfig{Discard: c.discard, MaxBytes: c.bytes, MaxMsgs: c.messages},
+			State:  jetstream.StreamState{Bytes: 250, Msgs: 5},
+		})
+		if info.Used != c.want {
+			t.Errorf("%s: got %v, want %v", name, info.Used, c.want)
+		}
+	}
+}

@@ -53,6 +53,7 @@ func (st *Stream) LogInfo(info *jetstream.StreamInfo) kv.LogInfo {
 		Consumers: info.State.Consumers,
 		Bytes:     info.State.Bytes,
 		MaxBytes:  maxBytes, MaxMessages: maxMessages,
+		Used:       used(info),
 		ServerTime: info.TimeStamp,
 		Retention:  st.Retention(info),
 		Markers: protocol.MarkerRules{
@@ -95,6 +96,22 @@ func (st *Stream) Retention(info *jetstream.StreamInfo) kv.Retention {
 
 func DiscardsOld(c *jetstream.StreamConfig) bool {
 	return c.Discard == jetstream.DiscardOld && (c.MaxBytes > 0 || c.MaxMsgs > 0)
+}
+
+// used returns the share in use of the nearest limit at which the stream refuses writes, or 0 if it has none.
+func used(info *jetstream.StreamInfo) (share float64) {
+	c, s := &info.Config, &info.State
+	if c.Discard != jetstream.DiscardNew {
+		return 0
+	}
+
+	if c.MaxBytes > 0 {
+		share = float64(s.Bytes) / float64(c.MaxBytes)
+	}
+	if c.MaxMsgs > 0 {
+		share = max(share, float64(s.Msgs)/float64(c.MaxMsgs))
+	}
+	return share
 }
 
 // limits returns the size limits if they are the only cause of eviction, and otherwise zeros.

@@ -109,6 +109,8 @@ func TestFleet(t *testing.T) {
 	s, _ := startFleet(t)
 	scrape, reference := fetch(t, s.URL+"/metrics"), read(t, "docs/reference/metrics.md")
 	t.Run("values", func(t *testing.T) { wantValues(t, scrape) })
+	halfFull := scrapeHalfFull(t)
+	t.Run("bucket", func(t *testing.T) { wantBucketUsed(t, scrape, halfFull) })
 	t.Run("names", func(t *testing.T) {
 		if problems, err := promlint.New(strings.NewReader(scrape)).Lint(); err != nil || len(problems) > 0 {
 			t.Error(problems, err)
@@ -121,7 +123,7 @@ func TestFleet(t *testing.T) {
 	})
 	t.Run("queries", func(t *testing.T) {
 		all := boardQueries(t)
-		rules, scrape := read(t, "deploy/prometheus/alerts.yml"), scrape
+		rules, scrape := read(t, "deploy/prometheus/alerts.yml"), scrape+halfFull
 		for _, m := range matches(`record: fold:problem\n +expr: ((?s:.*?))\n +labels: \{problem: (\w+)`, rules) {
 			all = append(all, query{Expr: m[1]})
 			for _, series := range matches(`(?m)^`+matches(`fold_\w+`, m[1])[0][0]+`\{(.*)`, scrape) {

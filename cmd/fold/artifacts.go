@@ -93,7 +93,7 @@ func (f *artifactsFlags) read(ctx context.Context, env func(string) string, all 
 	if len(all) == 0 && f.bucket == "" {
 		return nil, nil
 	}
-	live, err := f.live(ctx, env, bucketOf(all), prog)
+	live, err := f.live(ctx, env, all, prog)
 	if live == nil || err != nil {
 		return nil, err
 	}

@@ -125,7 +125,7 @@ func (f *importFlags) takeNamed(ctx context.Context, t *transport.Transport, pro
 }
 
 func (f *importFlags) takeFollowed(ctx context.Context, env func(string) string, t *transport.Transport, all []transport.Generation, prog *progress) (artifact.Manifest, error) {
-	live, err := f.live(ctx, env, bucketOf(all), prog)
+	live, err := f.live(ctx, env, all, prog)
 	if err != nil {
 		return artifact.Manifest{}, err
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/artifact/objects"
@@ -152,15 +153,53 @@ func transportOf(s objects.Store, key string, prog *progress) (*transport.Transp
 // liveLog is the log of a bucket on a server.
 type liveLog struct {
 	transport.Live
-	close func()
+	watcher kv.Watcher
+	close   func()
 }
 
-// live connects to NATS if a flag requests it, and otherwise returns nil.
-func (f *logFlags) live(ctx context.Context, env func(string) string, recorded string, prog *progress) (*liveLog, error) {
+// live returns the log to compare some artifacts with, newest first. It returns nil unless a flag requests that.
+func (f *logFlags) live(ctx context.Context, env func(string) string, all []transport.Generation, prog *progress) (
+	*liveLog, error,
+) {
 	if !f.asked() {
 		return nil, nil
 	}
-	return f.connect(ctx, env, recorded, prog)
+
+	// On a bucket that allows TTLs, only a node with NoTTLs records an age limit.
+	f.noTTLs = len(all) > 0 && all[0].Manifest.Log.AgeLimit > 0
+	log, err := f.connect(ctx, env, bucketOf(all), prog)
+	if err != nil {
+		return nil, err
+	}
+
+	log.Live = func(ctx context.Context) (kv.LogInfo, error) { return unpinned(ctx, log.watcher, all) }
+	return log, nil
+}
+
+// unpinned returns the log's state. If a message that never expires, such as a fence record, hides that values after
+// an artifact may have aged out, First is the revision at which a watch finds that gap to end.
+func unpinned(ctx context.Context, log kv.Watcher, all []transport.Generation) (kv.LogInfo, error) {
+	info, err := log.Info(ctx)
+	mayBePinned := err == nil && info.Retention.MaxAge > 0 && info.Markers.MessageTTL
+	if !mayBePinned {
+		return info, err
+	}
+
+	for _, g := range all {
+		m := &g.Manifest
+		if g.Err != nil || !fresh(m, info) {
+			continue
+		}
+
+		// Other errors leave the answer to the log's state, since the user may lack the right to watch.
+		w, err := log.Open(ctx, kv.OpenRequest{Scope: m.Scope, After: m.Cursor, Known: m.Log})
+		if expired, ok := errors.AsType[*kv.ExpiredError](err); ok {
+			info.First = max(info.First, expired.First)
+		} else if err == nil {
+			_ = w.Close(ctx) // the server removes an idle consumer
+		}
+	}
+	return info, ctx.Err()
 }
 
 func (f *logFlags) connect(ctx context.Context, env func(string) string, recorded string, prog *progress) (*liveLog, error) {
@@ -169,12 +208,13 @@ func (f *logFlags) connect(ctx context.Context, env func(string) string, recorde
 		return nil, cli.Usage("name it with --bucket", "no bucket name is recorded")
 	}
 	prog.step("connecting")
-	conn, bucket, err := f.bind(ctx, env, name)
+	conn, log, err := f.bind(ctx, env, name)
 	if err != nil {
 		_ = conn.Shutdown(context.WithoutCancel(ctx))
 		return nil, err
 	}
-	return &liveLog{Live: bucket.Info, close: func() { _ = conn.Shutdown(context.WithoutCancel(ctx)) }}, nil
+	shutdown := func() { _ = conn.Shutdown(context.WithoutCancel(ctx)) }
+	return &liveLog{Live: log.Info, watcher: log, close: shutdown}, nil
 }
 
 // logFlags select the bucket whose log artifacts are compared with.
@@ -196,6 +236,5 @@ func (f *logFlags) add(c *cobra.Command, what string) {
 // fresh reports whether a fold can resume from the artifact without a gap.
 func fresh(m *artifact.Manifest, log kv.LogInfo) bool {
 	at := protocol.Position{Log: m.Log.CreatedUnixNano, Revision: m.Rank()}
-	bounds := protocol.LogBounds{Log: transport.End(log).Log, First: log.First, Last: log.Last}
-	return protocol.RestoreAllowed(at, protocol.Position{}, bounds)
+	return protocol.RestoreAllowed(at, protocol.Position{}, bucket.BoundsAfter(m.Cursor, m.Log, log))
 }

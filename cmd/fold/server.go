@@ -22,6 +22,8 @@ type serverFlags struct {
 	tlsFirst, noContext                        bool
 	// emptyPutIsTombstone is a flag of the verbs that read keys.
 	emptyPutIsTombstone bool
+	// noTTLs is true if the bucket's nodes are known to set BucketConfig.NoTTLs.
+	noTTLs bool
 	// author is a flag of the verbs that have labelsWrites.
 	author       string
 	labelsWrites bool
@@ -113,7 +115,7 @@ func (f *serverFlags) bind(ctx context.Context, env func(string) string, name st
 	if err != nil {
 		return conn, nil, err
 	}
-	var cfg natskv.BucketConfig
+	cfg := natskv.BucketConfig{NoTTLs: f.noTTLs}
 	if cfg.Author, err = f.label(env); err != nil {
 		return conn, nil, err
 	}

@@ -71,7 +71,9 @@ func appendAudit(out []byte, o kv.PendingAudit) []byte {
 
 func appendBatch(out []byte, b *Batch) []byte {
 	out = append(out, bits(b.Alone))
-	for _, n := range []uint64{b.ID, uint64(b.Updates), uint64(b.Bytes), b.High.Seq(), b.HighMillis, b.Frontier} {
+	for _, n := range []uint64{
+		b.ID, uint64(b.Updates), uint64(b.Bytes), b.High.Seq(), b.HighMillis, b.Frontier, b.FrontierMillis,
+	} {
 		out = binary.AppendUvarint(out, n)
 	}
 	return out

@@ -17,6 +17,8 @@ type Batch struct {
 	HighMillis uint64
 	// Frontier is the delivery's frontier; 0 when it had none.
 	Frontier uint64
+	// FrontierMillis is a time before which nothing after Frontier was written, Unix milliseconds; 0 when not known.
+	FrontierMillis uint64
 	// AuditReasons holds the reasons for an audit found in these updates.
 	AuditReasons kv.AuditReason
 	// Evicted is true if the updates show that the log has evicted current values.

@@ -272,14 +272,15 @@ func (m *M) enqueue(b Batch) {
 	m.queue.bytes += b.Bytes
 }
 
-// moved returns c at revision rev, with the time of the batch's last message if that is at rev.
+// moved returns c at revision rev, with the time of the batch's last message if that is at rev, and otherwise with
+// that of its frontier.
 func moved(c kv.Cursor, rev uint64, b Batch) kv.Cursor {
 	if rev == c.Revision() {
 		return c
 	}
 	c.Version = kv.Revision(rev)
 	if c.SeenEvicting {
-		c.WrittenAt = 0
+		c.WrittenAt = b.FrontierMillis
 		if rev == b.High.Seq() {
 			c.WrittenAt = b.HighMillis
 		}

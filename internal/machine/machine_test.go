@@ -177,8 +177,9 @@ func TestEvictionFlagSurvives(t *testing.T) {
 	if want := (kv.Cursor{Version: kv.Revision(6), SeenEvicting: true, WrittenAt: 77}); m.Committed() != want {
 		t.Fatalf("cursor %+v, want %+v", m.Committed(), want)
 	}
-	flushOnce(t, m, effects, machine.Received{Batch: machine.Batch{ID: 2, Updates: 1, High: kv.Revision(7), HighMillis: 78, Frontier: 9}}, machine.HooksDone{})
-	if want := (kv.Cursor{Version: kv.Revision(9), SeenEvicting: true}); m.Committed() != want {
+	past := machine.Batch{ID: 2, Updates: 1, High: kv.Revision(7), HighMillis: 78, Frontier: 9, FrontierMillis: 80}
+	flushOnce(t, m, effects, machine.Received{Batch: past}, machine.HooksDone{})
+	if want := (kv.Cursor{Version: kv.Revision(9), SeenEvicting: true, WrittenAt: 80}); m.Committed() != want {
 		t.Fatalf("cursor %+v after a frontier, want %+v", m.Committed(), want)
 	}
 }

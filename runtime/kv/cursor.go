@@ -13,8 +13,9 @@ type Cursor struct {
 	// SeenEvicting is the eviction flag. It is set once the fold has seen retention remove messages from a log that can
 	// evict current values, and is never cleared: from then on, a key missing from a listing may have aged out.
 	SeenEvicting bool
-	// WrittenAt is the server time of the cursor's message in Unix milliseconds, or 0 if unknown. It is stored only
-	// with SeenEvicting.
+	// WrittenAt is the server time of the cursor's message in Unix milliseconds, or 0 if unknown. For a cursor that has
+	// moved past other scopes' messages, it is a time before which no later one was written. It is stored only with
+	// SeenEvicting.
 	WrittenAt uint64
 }
 

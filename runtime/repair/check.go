@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -98,11 +99,11 @@ type target struct {
 	log   protocol.LogBounds
 }
 
-func (p *Repairer) target(q Request, info kv.LogInfo) target {
+func (p *Repairer) target(q Request, m Manifest, info kv.LogInfo) target {
 	return target{
 		scope: p.scope,
 		local: protocol.Position{Log: q.Known.CreatedUnixNano, Revision: q.Cursor.Revision()},
-		log:   protocol.LogBounds{Log: created(info), First: info.First, Last: info.Last},
+		log:   bucket.BoundsAfter(m.Cursor, m.Log, info),
 	}
 }
 
@@ -154,7 +155,7 @@ func stamp(unixNano int64) string { return time.Unix(0, unixNano).UTC().Format(t
 
 // verifyFetched returns the manifest derived from a fetched artifact's contents. If they differ from m, it also returns
 // the reason to reject the artifact.
-func verifyFetched(m Manifest, a Artifact, snap store.Snapshot, bucket string) (Manifest, string, error) {
+func verifyFetched(m Manifest, a Artifact, snap store.Snapshot, name string) (Manifest, string, error) {
 	fetched := a.Manifest()
 	fetched.ID = m.ID
 	if c := snap.Cursor(); c != m.Cursor || fetched.Cursor != c {
@@ -167,8 +168,8 @@ func verifyFetched(m Manifest, a Artifact, snap store.Snapshot, bucket string) (
 	if err != nil {
 		return fetched, "", err
 	}
-	if facts.Bucket != "" && facts.Bucket != bucket { // slipstream records no bucket
-		return fetched, fmt.Sprintf("belongs to bucket %q, expected %q", facts.Bucket, bucket), nil
+	if facts.Bucket != "" && facts.Bucket != name { // slipstream records no bucket
+		return fetched, fmt.Sprintf("belongs to bucket %q, expected %q", facts.Bucket, name), nil
 	}
 	if facts.Scope != nil && string(facts.Scope) != fetched.Scope.String() {
 		return fetched, fmt.Sprintf("arrived with a store of scope %q, expected %q", facts.Scope, fetched.Scope), nil

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
@@ -24,6 +25,7 @@ type peerSource interface {
 // candidates returns the artifacts to restore from, after asking for one if the source has peers.
 func (p *Repairer) candidates(ctx context.Context, q Request) ([]Manifest, error) {
 	if s, ok := p.o.Source.(peerSource); ok {
+		p.at.enter(stageAsking)
 		if err := s.AskPeers(ctx, q.Cursor); err != nil {
 			return nil, err
 		}
@@ -43,8 +45,9 @@ func (p *Repairer) joinsPeers(q Request) bool { return p.hasPeers() && q.Cursor.
 func (x *restoreRun) fromExpired(ctx context.Context, candidates []Manifest, why []CandidateRefusal) (Outcome, error) {
 	x.expiredOK = true
 	for i, m := range candidates {
-		expired := !protocol.ResumeWindowOK(m.Cursor.Revision(), x.info.First) || errors.Is(why[i].Err, kv.ErrCursorExpired)
-		if !expired || x.target().check(m, x.r) != "" {
+		resumes := bucket.CanResume(kv.OpenRequest{After: m.Cursor, Known: m.Log}, x.info)
+		expired := !resumes || errors.Is(why[i].Err, kv.ErrCursorExpired)
+		if !expired || x.target(m).check(m, x.r) != "" {
 			continue
 		}
 		if out, err := x.from(ctx, m); !errors.As(err, new(*unusableError)) {
@@ -54,9 +57,9 @@ func (x *restoreRun) fromExpired(ctx context.Context, candidates []Manifest, why
 	return Outcome{}, x.p.refuseRestore(x.q, x.info, why)
 }
 
-// target returns what an artifact must fit.
-func (x *restoreRun) target() target {
-	t := x.p.target(x.q, x.info)
+// target returns what the artifact m must fit.
+func (x *restoreRun) target(m Manifest) target {
+	t := x.p.target(x.q, m, x.info)
 	if x.expiredOK {
 		t.log.First = 0
 	}

@@ -25,7 +25,7 @@ import (
 // If the fold went on at revision 13, it would keep row a and never get row b. A listing of the bucket can't help. It has
 // neither key, and does not show that row a was deleted while row b was only evicted.
 //
-// A restore takes an artifact that is ahead of the fold, and after whose cursor the log still has every write. It compares the
+// A restore takes an artifact that is ahead of the fold, and after whose cursor the log has evicted nothing. It compares the
 // two stores, and here puts b and c and deletes row a. The cursor moves to 20 only after that, so a crash can't skip a part of
 // the changes.
 
@@ -48,7 +48,7 @@ func (p *Repairer) restore(ctx context.Context, q Request, info kv.LogInfo, r *R
 	}
 	var why []CandidateRefusal
 	for _, m := range candidates {
-		if text := x.target().check(m, r); text != "" {
+		if text := x.target(m).check(m, r); text != "" {
 			if err := x.confirmRefusal(ctx, m); err != nil {
 				return Outcome{}, err
 			}
@@ -216,7 +216,7 @@ func (x *restoreRun) apply(ctx context.Context, fetched Manifest, remote store.S
 			return err
 		}
 	}
-	// The log must still hold every write after the artifact's cursor.
+	// The log must have evicted nothing after the artifact's cursor.
 	if err := x.recheck(ctx, fetched); err != nil {
 		return err
 	}
@@ -263,7 +263,7 @@ func (x *restoreRun) recheck(ctx context.Context, fetched Manifest) error {
 	if err := x.readLog(ctx); err != nil {
 		return err
 	}
-	if text := x.target().check(fetched, x.r); text != "" {
+	if text := x.target(fetched).check(fetched, x.r); text != "" {
 		if err := x.confirmRefusal(ctx, fetched); err != nil {
 			return err
 		}

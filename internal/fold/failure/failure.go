@@ -36,6 +36,9 @@ var (
 	ErrRenderHeld = errors.New("the function of Render has been held back by a load, a catch-up or a repair")
 )
 
+// ErrExportsExpire is the error of a node that goes on waiting for an artifact, since each new one has expired.
+var ErrExportsExpire = errors.New("the peers' exports expire before this node can use them")
+
 // StuckHint returns the hint for ErrRenderRuns or ErrRenderHeld, and "" for any other error.
 func StuckHint(err error) string {
 	switch {
@@ -224,6 +227,9 @@ func (b *Board) update(name string, change func(*part)) {
 	failed, recovered := messages(name)
 	if StuckHint(now.Err) != "" {
 		failed = "fold: Render is stuck"
+	}
+	if errors.Is(now.Err, ErrExportsExpire) {
+		failed = "fold: still waiting for an artifact"
 	}
 	switch {
 	case b.Log == nil:

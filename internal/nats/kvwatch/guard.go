@@ -127,18 +127,6 @@ func (w *watch) overrun(ctx context.Context, now *jetstream.StreamInfo) error {
 	return err
 }
 
-// gapIsYoung reports whether no message written after writtenAt can have aged out. noted is the age limit, in
-// nanoseconds, that was recorded when the message before the gap was read.
-func (src *Source) gapIsYoung(info *jetstream.StreamInfo, writtenAt, noted int64) bool {
-	return protocol.GapHoldsNoEviction(protocol.GapAge{
-		AgeOnly:   src.stream.Retention(info).AgeLimit > 0,
-		MaxAge:    info.Config.MaxAge.Nanoseconds(),
-		Noted:     noted,
-		WrittenAt: writtenAt,
-		Now:       kvstream.Nanos(info.TimeStamp),
-	})
-}
-
 // checkPinned returns an *kv.ExpiredError if something after the cursor may have aged out behind a permanent message.
 // Nothing after the cursor was written before writtenAt.
 func (src *Source) checkPinned(

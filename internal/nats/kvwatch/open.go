@@ -165,7 +165,7 @@ func (w *watch) checkConsumer(ctx context.Context, state jsclient.ConsumerState)
 		return after, nil
 	}
 	first := bucket.FirstForConsumer(req.After.Revision(), after.State.FirstSeq, state.Delivered.Stream)
-	if !src.resumeIsWhole(req, first, after) && !src.gapIsYoung(after, writtenNano(&req), req.Known.AgeLimit) {
+	if !src.canResume(req, first, after) {
 		return nil, &kv.ExpiredError{Bucket: src.stream.Bucket, Cursor: req.After, First: first}
 	}
 	return after, src.checkPinned(ctx, after, req.After, w.out.returned.nano)
@@ -269,8 +269,7 @@ func (src *Source) checkResume(ctx context.Context, req kv.OpenRequest, info *je
 	if req.After.IsNone() {
 		return answer, nil
 	}
-	whole := src.ignoresGaps(req, info) || src.resumeIsWhole(req, info.State.FirstSeq, info) ||
-		src.gapIsYoung(info, writtenNano(&req), req.Known.AgeLimit)
+	whole := src.ignoresGaps(req, info) || src.canResume(req, info.State.FirstSeq, info)
 	if _, ok := protocol.ResumeStart(cursor); !ok || !whole {
 		return 0, &kv.ExpiredError{Bucket: src.stream.Bucket, Cursor: req.After, First: info.State.FirstSeq}
 	}
@@ -281,30 +280,10 @@ func (src *Source) ignoresGaps(req kv.OpenRequest, info *jetstream.StreamInfo) b
 	return req.OnGap == kv.GapIgnored && src.stream.Retention(info).EvictsCurrentValues
 }
 
-func (src *Source) resumeIsWhole(req kv.OpenRequest, first uint64, info *jetstream.StreamInfo) bool {
-	return protocol.ReopenIsWhole(protocol.Reopen{
-		Cursor: req.After.Revision(), First: first, Evicts: src.stream.Retention(info).EvictsCurrentValues,
-		Lost: req.Lost.Nanoseconds(),
-	})
-}
-
-// writtenNano returns a server time before which nothing after the cursor was written: the later of the watermark and
-// the time of the cursor's message. It falls back to the last sample up to the cursor, a weaker bound, and then to 0.
-func writtenNano(req *kv.OpenRequest) int64 {
-	at := kvstream.Nanos(req.After.Written())
-	if req.Stood.Revision == req.After.Revision() {
-		at = max(at, req.Stood.UnixNano)
-	}
-	if at != 0 {
-		return at
-	}
-	var last kv.Sample
-	for _, s := range req.Known.Samples {
-		if s.Revision <= req.After.Revision() && s.Revision > last.Revision {
-			last = s
-		}
-	}
-	return last.UnixNano
+// canResume applies bucket.CanResume to a log that begins at first.
+func (src *Source) canResume(req kv.OpenRequest, first uint64, info *jetstream.StreamInfo) bool {
+	log := kv.LogInfo{First: first, ServerTime: info.TimeStamp, Retention: src.stream.Retention(info)}
+	return bucket.CanResume(req, log)
 }
 
 // mayReadAtOnce reports whether a number of reads by revision take one request each, and likely have small replies.
@@ -376,7 +355,7 @@ func (src *Source) newWatch(req kv.OpenRequest, info *jetstream.StreamInfo) *wat
 	}
 	w.risk.Reset(w.info.Retention)
 	_, w.exact = req.Scope.Filters()
-	start := mark{rev: req.After.Revision(), nano: writtenNano(&req)}
+	start := mark{rev: req.After.Revision(), nano: bucket.WrittenAt(req)}
 	head := mark{rev: w.info.Last, nano: kvstream.Nanos(w.info.ServerTime)}
 	w.clock.Store(&serverClock{head.nano, now})
 	w.in.late = start.rev < head.rev

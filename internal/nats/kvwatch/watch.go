@@ -1,6 +1,7 @@
 package kvwatch
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -109,11 +110,12 @@ type mark struct {
 	nano     int64  // a server time before the next revision was written, or 0 if unknown
 }
 
-// advance moves the mark to a later revision, or to a later time at the same revision.
+// advance moves the mark to a later revision, or to a later time at the same revision. If nano is 0, the mark keeps
+// its time, which is true of a later revision too.
 func (m *mark) advance(rev uint64, nano int64) {
 	isLaterTime := rev == m.rev && nano > m.nano
 	if rev > m.rev || isLaterTime {
-		m.rev, m.nano = rev, nano
+		m.rev, m.nano = rev, cmp.Or(nano, m.nano)
 	}
 }
 

@@ -11,6 +11,7 @@
 package heal
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
@@ -25,6 +26,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/internal/natsperm"
@@ -81,6 +83,7 @@ type series struct {
 
 // NewArtifacts returns the artifacts in s, or in NATS if s is nil. It contacts neither.
 func NewArtifacts(c Config, s objects.Store, scope kv.Scope, kinds ...store.Kind) (_ *Artifacts, err error) {
+	c.Logger = cmp.Or(c.Logger, slog.Default())
 	a := &Artifacts{Config: c, side: side.Of(c.JS, c.Bucket, natsperm.Request), store: s, inNATS: s == nil, holder: rand.Text()}
 	_ = artifact.CleanStages(a.scratch()) // what a killed process left; each export and download tries again
 	name := side.Manifests.Bucket(c.Bucket)
@@ -186,7 +189,7 @@ func (a *Artifacts) newest(ctx context.Context, s *series, log int64) (newest, e
 
 // restores reports whether a fold at a revision of the log can restore the artifact.
 func (n newest) restores(revision uint64, log kv.LogInfo) bool {
-	bounds := protocol.LogBounds{Log: transport.End(log).Log, First: log.First, Last: log.Last}
+	bounds := bucket.BoundsAfter(n.resume.After, n.resume.Known, log)
 	return protocol.RestoreAllowed(n.at, protocol.Position{Revision: revision}, bounds)
 }
 

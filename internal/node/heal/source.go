@@ -67,6 +67,8 @@ func (s *Source) AskPeers(ctx context.Context, cursor kv.Cursor) error {
 	}
 	began := time.Now()
 	silent, replied, patience := 0, began, newPatience(began)
+	report := waitReport{a: s.a}
+	defer report.end()
 	for n := 0; ; n++ {
 		seen, err := s.look(ctx, cursor.Revision())
 		s.note(ctx, listing, &s.looks, err)
@@ -80,16 +82,16 @@ func (s *Source) AskPeers(ctx context.Context, cursor kv.Cursor) error {
 			silent, replied = 0, time.Now()
 			patience.sawReply(replied, seen.reply)
 			patience.sawUnusable(seen.unusable)
+			report.saw(seen)
 			if time.Since(began) > failingWait/2 { // most exports are done by then
 				s.watchExport(ctx, seen, patience)
 			}
 			if s.giveUp(patience.ended(replied)) {
-				s.a.downloads.note(noExportError{s.a.Bucket}, awaiting)
+				report.gaveUp()
 				return nil
 			}
 			if !cursor.IsNone() && patience.fruitless(replied) { // its rows get no updates while it waits
-				s.a.downloads.note(noExportError{s.a.Bucket}, awaiting)
-				return noExportError{s.a.Bucket}
+				return report.gaveUp()
 			}
 		} else {
 			silent++
@@ -183,8 +185,9 @@ type sight struct {
 	reply reply
 	asked *series
 	log   int64
-	// unusable is the name of the artifact that the peer was asked to replace.
+	// unusable is the name of the artifact that the peer was asked to replace, and why the reason.
 	unusable string
+	why      error
 }
 
 // look looks for an artifact to restore. If there is none, or a peer can export a better one, it asks for that.
@@ -202,12 +205,15 @@ func (s *Source) look(ctx context.Context, revision uint64) (seen sight, err err
 		if err != nil {
 			return seen, err
 		}
-		usable, err := s.usable(ctx, from, n, revision, info)
+		why, err := s.whyUnusable(ctx, from, n, revision, info)
 		if err != nil {
 			return seen, logError{err}
 		}
+		usable := why == nil
 		if usable && n.doubt == 0 {
 			return sight{found: true}, nil
+		} else if usable {
+			why = fmt.Errorf("the exporter of artifact %s may have missed updates up to revision %d", n.name, n.doubt)
 		}
 		groups := []string{group(0)}
 		if doubtful = doubtful || usable; !doubtful {
@@ -219,7 +225,7 @@ func (s *Source) look(ctx context.Context, revision uint64) (seen sight, err err
 				return seen, err
 			}
 			if r.came {
-				seen = sight{reply: r, asked: from, log: log, unusable: n.name}
+				seen = sight{reply: r, asked: from, log: log, unusable: n.name, why: why}
 				break
 			}
 		}
@@ -231,18 +237,31 @@ func (s *Source) look(ctx context.Context, revision uint64) (seen sight, err err
 	return seen, nil
 }
 
-// usable opens a watch after the artifact, since the log's bounds show neither a lost tail nor every eviction.
-func (s *Source) usable(ctx context.Context, from *series, n newest, revision uint64, info kv.LogInfo) (bool, error) {
-	if !n.restores(revision, info) || s.damage(n.name) != nil || s.a.removed(ctx, from, n) {
-		return false, nil
+// whyUnusable returns the reason why a fold at a revision can't restore the artifact n, or nil if it can. It opens
+// a watch after the artifact, since the log's state shows neither a lost tail nor every eviction.
+func (s *Source) whyUnusable(ctx context.Context, from *series, n newest, revision uint64, info kv.LogInfo) (
+	why, err error,
+) {
+	if why := n.whyNotRestores(revision, info); why != nil {
+		return why, nil
 	}
+	if damage := s.damage(n.name); damage != nil {
+		return damage, nil
+	}
+	if s.a.removed(ctx, from, n) {
+		return fmt.Errorf("artifact %s was removed", n.name), nil
+	}
+
 	w, err := s.a.Log.Open(ctx, n.resume)
-	if errors.Is(err, kv.ErrCursorExpired) || errors.Is(err, kv.ErrLogRewound) {
-		return false, nil
-	} else if err != nil {
-		return false, err
+	switch {
+	case errors.Is(err, kv.ErrCursorExpired):
+		return n.expired(info), nil
+	case errors.Is(err, kv.ErrLogRewound):
+		return fmt.Errorf("artifact %s has writes that the bucket has lost", n.name), nil
+	case err != nil:
+		return nil, err
 	}
-	return true, w.Close(ctx)
+	return nil, w.Close(ctx)
 }
 
 func (s *Source) damage(name string) error {

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/sys/jitter"
 	"github.com/typedfold/fold/runtime/artifact/transport"
@@ -223,11 +224,27 @@ func (s *Scheduler) forecast(out *Outlook, log protocol.LogBounds, t protocol.Tu
 		out.Ends, out.ImpossibleAt = true, clock
 		return
 	}
+	if until, ok := s.youngUntil(); ok {
+		out.Ends, out.ImpossibleAt = true, until
+		return
+	}
 	m := &s.newest.Manifest
 	e := protocol.LastExport{At: protocol.Position{Log: m.Log.CreatedUnixNano, Revision: m.Rank()}, Whole: s.samples.completeAt(m)}
 	if at, ok := protocol.RestoreImpossibleAt(e, log, t, clock.UnixNano()); ok {
 		out.Ends, out.ImpossibleAt = true, time.Unix(0, at)
 	}
+}
+
+// youngUntil returns when the newest artifact expires, if overwrites have moved the log's first revision past it.
+func (s *Scheduler) youngUntil() (until time.Time, ok bool) {
+	m := &s.newest.Manifest
+	resume := kv.OpenRequest{After: m.Cursor, Known: m.Log}
+
+	hasGap := s.has && s.ofThisLog() && !protocol.ResumeWindowOK(m.Rank(), s.info.First)
+	if !hasGap || !bucket.CanResume(resume, s.info) {
+		return time.Time{}, false
+	}
+	return bucket.YoungUntil(resume, s.info.Retention), true
 }
 
 func (s *Scheduler) emit(out Outlook, risk bool) {
@@ -248,7 +265,12 @@ func (s *Scheduler) atRisk(out Outlook) bool {
 	if !out.HasNewest && s.failures == 0 && time.Since(s.since) < s.o.Round.TTL {
 		return false
 	}
-	return out.Ends && out.ImpossibleAt.Sub(timeOf(s.info)) < 2*out.Period
+
+	margin := 2 * out.Period
+	if _, ok := s.youngUntil(); ok { // the artifact lasts only two periods, and is replaced after one
+		margin = out.Period / 2
+	}
+	return out.Ends && out.ImpossibleAt.Sub(timeOf(s.info)) < margin
 }
 
 // round runs one round and sets notBefore.

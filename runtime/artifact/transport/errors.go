@@ -153,5 +153,6 @@ func (e *UnusableError) Is(target error) bool { return target == ErrNoneUsable }
 
 // Hint returns advice for the operator.
 func (e *UnusableError) Hint() string {
-	return "publish an artifact from a node that is caught up; it stays usable while the bucket holds all updates after its cursor"
+	return "publish an artifact from a node that is caught up; it stays usable until the bucket may have evicted " +
+		"an update after its cursor; if the bucket evicts nothing, start the node with an empty folder instead"
 }

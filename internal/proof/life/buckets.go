@@ -45,6 +45,9 @@ func (w *world) createBuckets(ctx context.Context) error {
 			return err
 		}
 	}
+	if err := w.addOldMarkers(ctx); err != nil {
+		return err
+	}
 	first := slices.Concat(record.BusyKeys, record.DeployKeys, []string{record.CounterKey, record.OutsideKey})
 	first = append(first, record.StillKey, record.PickyKey)
 	if err := errors.Join(w.importRows(ctx, "base", baseRows), w.putAll(ctx, first)); err != nil {

@@ -13,8 +13,8 @@ import (
 const (
 	smallImport = 1000
 	largeImport = 4000
-	// mostImported keeps a long life within the bucket's size limit, which holds about 11,000 rows.
-	mostImported = 9000
+	// mostImported keeps a long life within the bucket's size limit, which holds about 10,000 rows and the old markers.
+	mostImported = 8000
 )
 
 // importWhileRoom adds rows that the nodes without a scope must read, unless the bucket has enough of them.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"time"
 
@@ -16,7 +17,9 @@ import (
 )
 
 // subject returns the subject of a key in the bucket edge.
-func subject(key string) string { return "$KV." + record.Edge + "." + key }
+func subject(key string) string { return subjectIn(record.Edge, key) }
+
+func subjectIn(bucket, key string) string { return "$KV." + bucket + "." + key }
 
 // stamp returns a text that no other write gets.
 func (w *world) stamp() string { return fmt.Sprint("plain-", w.serial.Add(1)) }
@@ -97,16 +100,21 @@ func (w *world) keepKeysBusy(ctx context.Context, random *rand.Rand) {
 
 // importRows adds new rows to a group as fast as the bucket takes them. They are not recorded: the end of a life compares them.
 func (w *world) importRows(ctx context.Context, group string, count int) error {
-	const atOnce = 250
 	stamp := w.stamp()
 	value := fmt.Appendf(nil, `{"stamp":%q,"padding":%q}`, stamp, strings.Repeat("x", 300))
-	for from := 0; from < count; from += atOnce {
-		var keys []string
-		for i := from; i < min(from+atOnce, count); i++ {
-			keys = append(keys, fmt.Sprintf("item.%s.%s-%d", group, stamp, i))
-		}
+	var puts []*nats.Msg
+	for i := range count {
+		puts = append(puts, &nats.Msg{Subject: subject(fmt.Sprintf("item.%s.%s-%d", group, stamp, i)), Data: value})
+	}
+	return w.publishMany(ctx, puts)
+}
+
+// publishMany repeats each message until it is acknowledged.
+func (w *world) publishMany(ctx context.Context, all []*nats.Msg) error {
+	const atOnce = 250
+	for msgs := range slices.Chunk(all, atOnce) {
 		err := await(ctx, "an import", func(ctx context.Context) (err error) {
-			keys, err = w.publishAll(ctx, keys, value)
+			msgs, err = w.publishAll(ctx, msgs)
 			return err
 		})
 		if err != nil {
@@ -116,13 +124,14 @@ func (w *world) importRows(ctx context.Context, group string, count int) error {
 	return nil
 }
 
-// publishAll gives each key the value, and returns the keys whose write was not acknowledged.
-func (w *world) publishAll(ctx context.Context, keys []string, value []byte) (failed []string, err error) {
+// publishAll sends the messages, and returns those that were not acknowledged.
+func (w *world) publishAll(ctx context.Context, msgs []*nats.Msg) (failed []*nats.Msg, err error) {
 	var acks []jetstream.PubAckFuture
-	for _, key := range keys {
-		ack, err := w.js.PublishAsync(subject(key), value)
+	for _, msg := range msgs {
+		// nats.go sets the reply subject of a message, and refuses one that has it.
+		ack, err := w.js.PublishMsgAsync(&nats.Msg{Subject: msg.Subject, Header: msg.Header, Data: msg.Data})
 		if err != nil {
-			return keys, err
+			return msgs, err
 		}
 		acks = append(acks, ack)
 	}
@@ -130,9 +139,9 @@ func (w *world) publishAll(ctx context.Context, keys []string, value []byte) (fa
 		select {
 		case <-ack.Ok():
 		case err = <-ack.Err():
-			failed = append(failed, keys[i])
+			failed = append(failed, msgs[i])
 		case <-ctx.Done():
-			return append(failed, keys[i:]...), ctx.Err()
+			return append(failed, msgs[i:]...), ctx.Err()
 		}
 	}
 	return failed, err

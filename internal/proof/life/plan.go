@@ -47,6 +47,7 @@ var lanes = [][]event{
 		{"deploy", deploy},
 		{"write an invalid value", writeInvalidValue},
 		{"start empty", startEmpty},
+		{"compact", compactBuckets},
 	},
 	{
 		{"break the hooks", breakTheHooks},

@@ -53,6 +53,8 @@ type world struct {
 	// imported counts the rows of the imports.
 	imported   atomic.Int64
 	eventsOver atomic.Int64 // counts the events that have ended
+	// old belongs to the lane that compacts.
+	old oldMarkers
 
 	edgeWatcher, registryWatcher watcher
 

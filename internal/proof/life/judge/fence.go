@@ -21,6 +21,7 @@ type terms map[string]uint64
 // orders returns the rows of the bucket control by revision, and the terms that wrote them.
 func (h *history) orders() ([]record.Row, terms) {
 	rows := slices.SortedFunc(maps.Values(h.buckets[record.Control]), func(a, b record.Row) int { return cmp.Compare(a.Rev, b.Rev) })
+	rows = slices.DeleteFunc(rows, func(row record.Row) bool { return termOf(row.Key) == record.BusyTerm })
 	first := terms{}
 	for _, row := range slices.Backward(rows) {
 		first[termOf(row.Key)] = row.Rev

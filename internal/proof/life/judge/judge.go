@@ -37,6 +37,8 @@ var checks = []struct {
 	{"Read your write", "after WaitApplied", readsWhatWasWaitedFor},
 	{"NATS is down", "reads continue, and Status reports it", readsContinue},
 	{"Deletes", "a deleted row is gone", deletesAreApplied},
+	{"Deletes", "a compaction removes the old markers", compactionsRemoveMarkers},
+	{"Deletes", "a compaction keeps a row that is written meanwhile", compactionsKeepRows},
 	{"Bad data", "an invalid value is listed, and is no row", badDataIsRejected},
 	{"Writes", "an Update replaces the revision that it names", updatesFormAChain},
 	{"Writes", "a refused write is not stored", refusedWritesAreAbsent},

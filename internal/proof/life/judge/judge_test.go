@@ -56,6 +56,8 @@ var lies = []struct {
 	{"a read fails", "reads continue", func(s *story) { s.records["last look"].View.Err = "closed" }},
 	{"an outage is not reported", "reads continue", func(s *story) { s.records["look while cut"].View.WatchUp = true }},
 	{"a row after its delete", "a deleted row", func(s *story) { s.showEarlier("delete", "create") }},
+	{"a marker is left", "a compaction removes", func(s *story) { s.records["compaction"].Markers.After++ }},
+	{"a row goes with its marker", "a compaction keeps", func(s *story) { delete(s.edge, revivedKey) }},
 	{"an invalid value is a row", "an invalid value", func(s *story) { s.showEarlier("rejection", "invalid") }},
 	{"an invalid value is not listed", "an invalid value", func(s *story) { s.records["rejection"].View.Rejected = nil }},
 	{"two Updates of one revision", "an Update replaces", func(s *story) {

@@ -23,6 +23,8 @@ type story struct {
 const (
 	busyKey  = "item.busy.0"
 	briefKey = "item.brief.0"
+
+	revivedKey = record.GonePrefix + "0"
 )
 
 func honestStory() *story {
@@ -39,6 +41,7 @@ func honestStory() *story {
 	s.add("second hold", record.Held)
 	s.tellRegistry()
 	s.tellEmptyStart()
+	s.tellCompaction()
 	for _, a := range answers {
 		r := s.add(a.claim, record.Saw)
 		r.Question, r.Answer = a.question, a.want
@@ -53,6 +56,15 @@ func (s *story) tellRegistry() {
 	s.add("removed", record.MarkerRemoved).Wrote = []record.Row{{Key: "tunnel.guest.0"}}
 	call := s.add("registry sync", record.RegistrySync)
 	call.View = &record.View{Start: s.tick(), End: s.tick(), Rows: []record.Row{name}}
+}
+
+func (s *story) tellCompaction() {
+	revived := record.Row{Key: revivedKey, Stamp: "revived"}
+	s.plain("revival", revived)
+
+	call := s.add("compaction", record.Compaction)
+	call.Markers = &record.Markers{Bucket: record.Edge, Before: 10}
+	call.Wrote = []record.Row{revived}
 }
 
 func (s *story) tellCalls() {

@@ -92,7 +92,16 @@ func (n *node) lead(l *leader) {
 			return
 		}
 		_ = n.order(ctx, l.name, l.orders) // it is recorded
+		n.rewriteBusyOrder(ctx, l.orders)
 	}
+}
+
+// rewriteBusyOrder overwrites the busy row of the bucket control. The end of a life compares it.
+func (n *node) rewriteBusyOrder(ctx context.Context, orders lifev1fold.OrderReadWriter) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+
+	_, _ = orders.Put(ctx, &lifev1.Order{Term: record.BusyTerm, Id: "0", Stamp: n.stamp()}) // the term may have ended
 }
 
 // outstay writes under a term that has ended, until the bucket refuses that or a TTL has passed.

@@ -43,6 +43,20 @@ func (n *node) register(ctx context.Context, session *fold.Session, process stri
 	return g.Wait()
 }
 
+// busyOwner is the site that keeps rewriting one of its rows. It is an owner in a small life too.
+const busyOwner = 2
+
+// keepRewritingARow overwrites the first row of this process several times a second.
+func (n *node) keepRewritingARow(ctx context.Context) {
+	for pause(ctx, 250*time.Millisecond) && !n.quiet.Load() {
+		if session := n.session.Load(); session != nil {
+			ctx, cancel := context.WithTimeout(ctx, callTimeout)
+			_ = n.register(ctx, session, n.Process, 1) // the plain watcher records what is stored
+			cancel()
+		}
+	}
+}
+
 // visit opens a session, puts the rows that the request names, and closes the session. It returns the session's ID.
 func (n *node) visit(r *http.Request) (any, error) {
 	rows, err := strconv.Atoi(r.FormValue("rows"))

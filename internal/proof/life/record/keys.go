@@ -39,6 +39,8 @@ const (
 	FragileKey = "item.bad.fragile"
 	// OutsideKey is outside of NarrowScope.
 	OutsideKey = "item.outside.0"
+	// GonePrefix begins the keys of the old delete markers.
+	GonePrefix = "item.gone."
 )
 
 // The stamps on which a hook fails.
@@ -61,11 +63,14 @@ const (
 // NarrowScope is the scope of the nodes that have one. It leaves out OutsideKey and the imports.
 var NarrowScope = Scope{
 	"item.busy.", "item.batch.", "item.deploy.", "item.counter.", "item.bad.", "item.base.", "item.brief.",
-	"left.", "right.",
+	GonePrefix, "left.", "right.",
 }
 
 // NoTerm is in the key of an order in place of the term, if the writer has none.
 const NoTerm = "none"
+
+// BusyTerm is in place of the term in the key of the order that every leader keeps rewriting.
+const BusyTerm = "busy"
 
 // NameKey is the row that every owner tries to create. Name is its variable process.
 const (

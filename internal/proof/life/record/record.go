@@ -46,6 +46,7 @@ const (
 	RegistryLost  Kind = "registry lost"  // the bucket of the owned rows is replaced with an empty one
 	Watched       Kind = "watched"        // a plain watch of the owned rows, which began at Start, got Wrote at End
 	MarkerRemoved Kind = "marker removed" // Wrote was deleted, and lost its marker, while Node was cut off
+	Compaction    Kind = "compaction"     // fold bucket compact; meanwhile the deleted keys in Wrote were written again
 	Saw           Kind = "saw"            // a trial saw Answer
 )
 
@@ -66,11 +67,18 @@ type Record struct {
 	Term      string   `json:",omitempty"`
 	Scope     Scope    `json:",omitempty"`
 	View      *View    `json:",omitempty"`
+	Markers   *Markers `json:",omitempty"`
 	// InMemory marks the start of a process that has no disk.
 	InMemory bool `json:",omitempty"`
 
 	Question Question `json:",omitempty"`
 	Answer   string   `json:",omitempty"`
+}
+
+// Markers counts the old delete markers of a bucket before and after a compaction.
+type Markers struct {
+	Bucket        string
+	Before, After int
 }
 
 // Finish sets the end and the result of a call.

@@ -52,9 +52,7 @@ type listing struct {
 // list lists the bucket. planned is the log's expected creation time and before its latest known state. check returns
 // an error if the result no longer allows the operation. ttls may be nil. The caller must close the listing's keys.
 func (p *Repairer) list(ctx context.Context, planned int64, before kv.LogInfo, check func(*listing) error, ttls *ttlRecorder) (*listing, error) {
-	l := p.newListing(planned, before)
-	l.allMarkers = p.o.Source != nil // a restore compares the markers with the rows of an artifact too
-	return p.listInto(ctx, l, check, ttls)
+	return p.listInto(ctx, p.newListing(planned, before), check, ttls)
 }
 
 // newListing returns an empty listing that only counts the old markers of keys without a row.
@@ -62,7 +60,7 @@ func (p *Repairer) newListing(planned int64, before kv.LogInfo) *listing {
 	keys := newSorter(p.scratch(), p.o.RunBytes)
 	return &listing{
 		planned: planned, whole: p.scope.IsAll(), before: before,
-		keys: keys, markers: newOldMarkers(p.fold, keys), reserved: map[string]struct{}{},
+		keys: keys, markers: &oldMarkers{fold: p.fold, keys: keys}, reserved: map[string]struct{}{},
 	}
 }
 
@@ -109,11 +107,11 @@ func (p *Repairer) fillListing(ctx context.Context, l *listing, ttls *ttlRecorde
 	if l.after, err = p.log.Info(ctx); err != nil {
 		return fmt.Errorf("read the bucket's settings after the listing: %w", err)
 	}
-	if err := l.markers.finish(); err != nil {
+	if err := l.markers.flush(); err != nil {
 		return fmt.Errorf("list the bucket: %w", err)
 	}
 	// This count includes duplicates. If it is still too low, fail without sorting.
-	if seen := l.seen(l.keys.added() + l.markers.count()); !protocol.ListingPlausible(seen) {
+	if seen := l.seen(l.keys.added() + l.markers.counted); !protocol.ListingPlausible(seen) {
 		return &ImplausibleListingError{Bucket: l.after.Bucket, Listing: seen}
 	}
 	return nil
@@ -193,7 +191,7 @@ func (p *Repairer) walk(
 	rows, wanted := &rowStream{g: snap, left: ranges(p.scope)}, ranges(unlisted)
 	defer func() { err = errors.Join(err, rows.close()) }()
 	hasRow, err := rows.next()
-	hasKey := l.markers.next(keys)
+	hasKey := keys.next()
 	for n := 0; err == nil && (hasRow || hasKey); n++ {
 		if n%checkEvery == 0 && ctx.Err() != nil {
 			return ctx.Err()
@@ -232,13 +230,13 @@ func (p *Repairer) walk(
 			hasRow, err = rows.next()
 		}
 		if order >= 0 {
-			hasKey = l.markers.next(keys)
+			hasKey = keys.next()
 		}
 	}
 	if err = errors.Join(err, keys.err); err != nil {
 		return err
 	}
-	r.Listed = keys.n + l.markers.count()
+	r.Listed = keys.n + l.markers.counted
 	return l.plausible(r.Listed, r)
 }
 
@@ -250,7 +248,7 @@ func (p *Repairer) confirm(ctx context.Context, stale *spill, first *listing, r 
 	if !again {
 		return stale, nil
 	}
-	second, err := p.listInto(ctx, p.newListing(first.planned, first.after), check, nil)
+	second, err := p.list(ctx, first.planned, first.after, check, nil)
 	if err != nil {
 		return nil, fmt.Errorf("second listing: %w", err)
 	}
@@ -276,10 +274,10 @@ func (l *listing) missing(ctx context.Context, stale, gone *spill) (listed uint6
 	if err != nil {
 		return 0, err
 	}
-	more := l.markers.next(keys)
+	more := keys.next()
 	for rows.next() {
 		order := 1
-		for ; more; more = l.markers.next(keys) {
+		for ; more; more = keys.next() {
 			if order = bytes.Compare(keys.key, rows.key); order >= 0 {
 				break
 			}
@@ -292,9 +290,9 @@ func (l *listing) missing(ctx context.Context, stale, gone *spill) (listed uint6
 		}
 	}
 	for more {
-		more = l.markers.next(keys)
+		more = keys.next()
 	}
-	return keys.n + l.markers.count(), errors.Join(rows.err, keys.err)
+	return keys.n + l.markers.counted, errors.Join(rows.err, keys.err)
 }
 
 // flagUnsure marks a row that is stale unless the key's last message is a value.

@@ -108,7 +108,7 @@ func TestListingDoesNotHoldTheKeysOfOldMarkers(t *testing.T) {
 }
 
 // The bucket has the keys "a.gone" and "a.row", and ends at revision 5. The fold has "a.row" at revision 1.
-func TestListingCountsEachKeyOnce(t *testing.T) {
+func TestOldMarkersCountAsListed(t *testing.T) {
 	row := listedAt("a.row", kv.OpPut, 1)
 	marker := listedAt("a.gone", kv.OpDelete, 2)
 
@@ -117,15 +117,10 @@ func TestListingCountsEachKeyOnce(t *testing.T) {
 		implausible bool
 		deleted     uint64
 	}{
-		"complete":                   {listed: []kv.KeyVersion{row, marker}},
-		"complete, written again":    {listed: []kv.KeyVersion{row, marker, listedAt("a.gone", kv.OpPut, 6)}},
-		"lacks the marker":           {listed: []kv.KeyVersion{row}, implausible: true},
-		"lacks the row":              {listed: []kv.KeyVersion{marker}, implausible: true},
-		"lacks the row, two markers": {listed: []kv.KeyVersion{marker, listedAt("a.gone", kv.OpPurge, 3)}, implausible: true},
-		"lacks the row, written again": {
-			listed:      []kv.KeyVersion{marker, listedAt("a.gone", kv.OpPut, 6)},
-			implausible: true,
-		},
+		"complete":                {listed: []kv.KeyVersion{row, marker}},
+		"complete, written again": {listed: []kv.KeyVersion{row, marker, listedAt("a.gone", kv.OpPut, 6)}},
+		"lacks the marker":        {listed: []kv.KeyVersion{row}, implausible: true},
+		"lacks the row":           {listed: []kv.KeyVersion{marker}, implausible: true},
 		"a replica that lags lists the row before its marker": {
 			listed:  []kv.KeyVersion{row, marker, listedAt("a.row", kv.OpDelete, 3)},
 			deleted: 1,

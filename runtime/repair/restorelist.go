@@ -22,7 +22,9 @@ func (x *restoreRun) spareListed(ctx context.Context, fetched Manifest, remote s
 		x.sawEvicted(l.agedOut)
 		return nil
 	}
-	l, err := x.p.list(ctx, created(x.info), x.info, check, nil)
+	l := x.p.newListing(created(x.info), x.info)
+	l.allMarkers = true // they are compared with the artifact's rows too
+	l, err = x.p.listInto(ctx, l, check, nil)
 	if err != nil {
 		return err
 	}

@@ -350,7 +350,8 @@ func TestServersKeepACompactionThroughACrash(t *testing.T) {
 				return fmt.Errorf("%s has %d messages, want %d", info.Cluster.Leader, got, want)
 			}
 
-			if seen[info.Cluster.Leader] = true; len(seen) == len(servers) {
+			seen[info.Cluster.Leader] = true
+			if len(seen) == len(servers) {
 				return nil
 			}
 			err = s.request(testkit.Context(t), "STREAM.LEADER.STEPDOWN."+s.stream, nil, nil)

@@ -83,7 +83,8 @@ func TestCensusOfALargeBucket(t *testing.T) {
 					if layout.isMarker(i) {
 						k.Op = kv.OpDelete
 					}
-					if read++; !yield(k, nil) {
+					read++
+					if !yield(k, nil) {
 						return
 					}
 				}

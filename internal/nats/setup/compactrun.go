@@ -23,7 +23,7 @@ const (
 	// roomMarkers is how many markers are removed at first to make room for the record.
 	roomMarkers = 8
 	// purgesInFlight bounds the purges that a write of another client can queue behind.
-	purgesInFlight = 16
+	purgesInFlight = 64
 	// passTries is how many passes in a row may fail without removing a marker. They outlast an election.
 	passTries = 5
 )

@@ -240,8 +240,13 @@ func TestCompactCanBeInterrupted(t *testing.T) {
 			s.Fatalf("got %+v, %v; want an interruption after one round", r, err)
 		}
 
+		time.Sleep(2 * trim.Life)
 		s.compact(10)
 		s.want("0 rows, 0 markers")
+
+		if age := s.state().EarlyAge; age >= trim.Life {
+			s.Errorf("the record is %v old after the second run, want a new one", age)
+		}
 	})
 }
 

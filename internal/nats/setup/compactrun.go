@@ -163,13 +163,20 @@ func (c *Compaction) record(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
+	// Nodes take only a recent record for the reason why keys vanish, and only a higher one replaces an earlier run's.
+	upTo := c.upTo
+	if state.Early.UpTo >= upTo && state.EarlyAge >= trim.Life/2 {
+		upTo = state.Early.UpTo + 1
+	}
 	if state.Early.UpTo < c.upTo && mustMakeRoom(state, c.planned.Config.Mirror != nil) {
 		return nil
 	}
 
 	// A record without a limit does not say that the bucket is too small.
-	err = c.log.Record(ctx, trim.Record{UpTo: c.upTo})
+	err = c.log.Record(ctx, trim.Record{UpTo: upTo})
 	if c.log.IsFull(err) || hasCode(err, jsclient.CodeAccountFull) {
+		c.recorded = state.Early.UpTo >= c.upTo
 		return nil
 	}
 

@@ -244,6 +244,6 @@ func (b *Bucket) markersHint(ctx context.Context, info *jetstream.StreamInfo, ag
 	if age == DefaultMarkerAge {
 		return "run: " + b.command("compact")
 	}
-	return "most are too new for the default age of a week; to remove them now, run: " +
+	return "most are too new for the default age of a week; if no mirror or plain watch is disconnected, run: " +
 		b.command("compact", "--older-than", ageFlag(age))
 }

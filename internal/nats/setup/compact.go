@@ -164,7 +164,7 @@ func (e *obstacleError) Error() string {
 // Hint returns advice for the operator.
 func (e *obstacleError) Hint() string {
 	b := e.bucket
-	remedy := "to drop the markers, copy the rows to a new bucket, as in " + markersGuide
+	remedy := "raise its limit, or copy the rows to a new bucket, as in " + markersGuide
 	if e.info.Config.Mirror != nil {
 		remedy = "a new mirror of a compacted origin has no old markers; see " + markersGuide
 	}
@@ -231,7 +231,8 @@ func compactionWarnings(name string, c *config, age time.Duration) []string {
 	}
 
 	if c.MaxAge > 0 || c.AllowMsgTTL || discardsOld(c) {
-		warnings = append(warnings, "the bucket can evict rows, so a node that has been away "+behind+
+		warnings = append(warnings, "the bucket can evict rows, by a limit or because it allows TTLs, "+
+			"so a node that has been away "+behind+
 			" keeps the deleted rows of a table that keeps evicted rows, until it restores an artifact")
 	}
 	if c.MaxMsgsPerSubject != 1 {

@@ -88,15 +88,35 @@ func (f *Follower) findLastingRow(log kv.Reader) (found bool, listed uint64, _ e
 	return false, listed, nil
 }
 
-// mayHaveLastingRow reports whether the store has a lasting row, or can't be read. A rejected value counts, since the
-// fold may serve an earlier one.
+// mayHaveLastingRow reports whether the store has a lasting row, or can't be read.
 func (f *Follower) mayHaveLastingRow() (found bool) {
 	err := store.EachRow(f.ctx, f.cfg.Store, kv.AllKeys(), func(key string, r store.Record) (bool, error) {
-		ttl, err := store.TTLOf(f.cfg.Store, key, r.Version.Seq())
-		found = f.isLastingRow(&kv.Update{Key: key, Op: kv.OpPut, Value: r.Value, ContentType: r.ContentType, TTL: ttl})
+		var err error
+		found, err = f.holdsLastingRow(key, r)
 		return !found, err
 	})
 	return found || err != nil
+}
+
+// holdsLastingRow reports whether the store has a lasting row at a key, given its newest record. A rejected value is no
+// row, but the store may have kept an earlier one.
+func (f *Follower) holdsLastingRow(key string, r store.Record) (bool, error) {
+	ttl, err := store.TTLOf(f.cfg.Store, key, r.Version.Seq())
+	if err != nil {
+		return false, err
+	}
+
+	if r.Rejected {
+		earlier, _, err := layout.LastGood(f.cfg.Store, key)
+		if err != nil || earlier == nil {
+			return false, err
+		}
+		if r, err = store.ParseRecord(earlier); err != nil {
+			return false, err
+		}
+	}
+
+	return f.isLastingRow(&kv.Update{Key: key, Op: kv.OpPut, Value: r.Value, ContentType: r.ContentType, TTL: ttl}), nil
 }
 
 // isLastingRow reports whether a put is a row of the fold's tables that neither belongs to a session nor expires.

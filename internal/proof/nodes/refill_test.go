@@ -67,6 +67,53 @@ func TestANodeInMemoryKeepsItsRowsUntilANewBucketHasOneOfThem(t *testing.T) {
 	})
 }
 
+func TestANodeInMemoryWaitsOnlyIfItHasALastingRowToLose(t *testing.T) {
+	const lasting, rejected = "{}", "not JSON"
+	for name, c := range map[string]struct {
+		writes [][2]string // keys and values, after a session has written note.b1
+		waits  bool
+	}{
+		"a rejected value":                      {writes: [][2]string{{"note.b2", rejected}}},
+		"a rejected value over a session's row": {writes: [][2]string{{"note.b1", rejected}}},
+		"a rejected value over a lasting row": {
+			writes: [][2]string{{"note.b2", lasting}, {"note.b2", rejected}},
+			waits:  true,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				log, ctx := kvtest.NewLog(kvtest.Options{Bucket: "tunnels"}), t.Context()
+				open := func() *fold.DB[ownedv1fold.TunnelsTables] {
+					return foldtest.Open(t, ownedv1fold.Tunnels, fold.InMemory(), onBucket(log))
+				}
+				register := func(id string) {
+					writer := open()
+					//lint:ignore SA1019 it returns only once the session has begun
+					session := testkit.Value(writer.OpenSession(ctx, 10*time.Minute, nil))
+					testkit.Value(writer.With(session).Note.Put(ctx, &ownedv1.Note{Id: id}))
+				}
+
+				db := open()
+				register("b1")
+				for _, write := range c.writes {
+					time.Sleep(time.Second)
+					log.Set(write[0], write[1])
+				}
+				time.Sleep(time.Second)
+
+				log.Recreate()
+				register("a3")
+				time.Sleep(time.Minute)
+
+				_, follows, err := db.Tables.Note.Get(ctx, ownedv1fold.NoteKey{ID: "a3"})
+				if follows == c.waits || err != nil {
+					t.Errorf("the node has a row of the new bucket: %v (%v), want %v", follows, err, !c.waits)
+				}
+			})
+		})
+	}
+}
+
 // crowdedLog is a bucket with a thousand nodes. It counts the calls of Scan.
 type crowdedLog struct {
 	*kvtest.Log

@@ -2,6 +2,7 @@ package fleet
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"time"
@@ -48,6 +49,7 @@ func confirmEnd(ctx context.Context, js jetstream.JetStream, log *natskv.Bucket,
 		leader := ""
 		if err == nil {
 			end.Created, end.ServerTime = info.Created, info.TimeStamp
+			end.LastTime = info.State.LastTime
 			end.First, end.Last, end.Messages = info.State.FirstSeq, info.State.LastSeq, info.State.Msgs
 			leader = followedLeader(info, elapsed)
 			if info.Config.Replicas <= 1 || leader != "" && leader == followed {
@@ -106,10 +108,42 @@ func (w *waiter) readHead(ctx context.Context) (kv.LogInfo, error) {
 	if err != nil {
 		return end, err
 	}
-	last, err := w.next(ctx, end.Last, end.Last)
-	w.head = &settle.Head{Log: end.Created.UnixNano(), Revision: end.Last, UnixNano: last.UnixNano}
+	w.head = headOf(end)
 	w.report.Head, w.messages = end.Last, end.Messages
-	return end, err
+	return end, nil
+}
+
+// head is the end of a log. Its time comes from the stream's info, since the last message may be anybody's, and large
+// enough to close a leaf node's link.
+type head struct {
+	settle.Head
+	// timeConfirmed is true once confirmTime has succeeded.
+	timeConfirmed bool
+}
+
+func headOf(end kv.LogInfo) *head {
+	h := &head{Head: settle.Head{Log: end.Created.UnixNano(), Revision: end.Last}}
+	if end.Messages > 0 && !end.LastTime.IsZero() {
+		h.UnixNano = end.LastTime.UnixNano()
+	}
+	return h
+}
+
+// confirmTime reads the head's time from its message, once. Call it if a node seems to have applied a tail that the log
+// has lost. A replica that caught up after the last message was removed can report the time at which it did so.
+func (h *head) confirmTime(ctx context.Context, log *natskv.Bucket) error {
+	if h.timeConfirmed || h.UnixNano == 0 {
+		return nil
+	}
+
+	last, err := log.EntryAt(ctx, h.Revision)
+	if err != nil && !errors.Is(err, kv.ErrKeyNotFound) {
+		return err
+	}
+
+	h.UnixNano = last.UnixNano
+	h.timeConfirmed = true
+	return nil
 }
 
 // confirmRoster returns nil if a round has asked every strict node that joined before the wait began. A replaced leader of

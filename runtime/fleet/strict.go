@@ -73,11 +73,7 @@ func (n *node) catchUp(ctx context.Context) bool {
 		}
 		end, err = n.origin.confirmedEnd(ctx)
 	}
-	last, _ := n.origin.data.EntryFrom(ctx, end.Last) // its time only adds a check for a log that was rewound
-	head := settle.Head{Log: end.Created.UnixNano(), Revision: end.Last}
-	if last.Version.Seq() == end.Last {
-		head.UnixNano = last.UnixNano
-	}
+	head := headOf(end)
 	for ; ctx.Err() == nil; _ = backoff.Sleep(ctx, positionPoll) {
 		if n.fold.WaitApplied(ctx, kv.Revision(head.Revision)) != nil {
 			continue
@@ -87,8 +83,11 @@ func (n *node) catchUp(ctx context.Context) bool {
 		again, _, errAgain := n.stored() // the commit that settled there may have missed updates
 		at.Settled, at.Watching = s.Settled, s.WatchUp
 		at.Unconfirmed = at.Unconfirmed || again.Unconfirmed || s.Unconfirmed > 0
-		if cmp.Or(err, errAgain) == nil && settle.GivesLease(settle.Beat{Head: &head, Node: at}) {
+		if cmp.Or(err, errAgain) == nil && settle.GivesLease(settle.Beat{Head: &head.Head, Node: at}) {
 			return true
+		}
+		if settle.LostTail(head.Head, at) {
+			_ = head.confirmTime(ctx, n.origin.data) // the next look tries again
 		}
 	}
 	return false

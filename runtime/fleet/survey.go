@@ -23,16 +23,20 @@ const (
 // survey asks the nodes whether they serve everything up to the head, and each of the writes. Like round, it returns the
 // answers so far with an error.
 func (w *waiter) survey(ctx context.Context, in inbox) (*round, error) {
-	q := question{Kind: askServes, Head: w.head, Render: !w.tablesOnly, FromRender: w.fromRender}
+	q := question{Kind: askServes, Render: !w.tablesOnly, FromRender: w.fromRender}
 	if w.head == nil {
 		q.Writes = w.writes
 		return w.round(ctx, in, q, w.where)
 	}
+	q.Head = new(w.head.Head)
 	r, err := w.round(ctx, in, q, w.where)
 	if r == nil {
 		return nil, err
 	}
 	nodes := r.answered()
+	if err == nil && slices.ContainsFunc(nodes, w.mayHaveLostTail) {
+		err = w.head.confirmTime(ctx, w.data)
+	}
 	if err == nil {
 		err = w.checkHalted(ctx, nodes)
 	}
@@ -55,6 +59,11 @@ func (w *waiter) survey(ctx context.Context, in inbox) (*round, error) {
 		err = w.compareMirrors(ctx, nodes)
 	}
 	return r, err
+}
+
+// mayHaveLostTail reports whether a node has applied the head's revision, and gives no reason why it is still behind.
+func (w *waiter) mayHaveLostTail(n *Node) bool {
+	return n.serving == protocol.ServingBehind && n.Applied >= w.head.Revision && n.Reason == ""
 }
 
 // checkHalted finds the nodes that have stopped at a value which the bucket still has. They reject it, and will not catch up.

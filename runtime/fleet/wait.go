@@ -276,10 +276,10 @@ type waiter struct {
 	began     time.Time
 	rosterEnd kv.LogInfo // zero until confirmRoster has read it
 
-	from     position     // of the bucket before the caller's writes
-	head     *settle.Head // nil for Wait
-	messages uint64       // in the log at the head
-	key      string       // of the caller's write, if known
+	from     position // of the bucket before the caller's writes
+	head     *head    // nil for Wait
+	messages uint64   // in the log at the head
+	key      string   // of the caller's write, if known
 	current  bool
 
 	tables [][]string // see WaitRows

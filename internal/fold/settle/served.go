@@ -14,7 +14,7 @@ type Head struct {
 	// Log is the log's creation time.
 	Log      int64  `json:"log"`
 	Revision uint64 `json:"rev"`
-	// UnixNano is the server time of the message at Revision, or 0 if the log does not have it.
+	// UnixNano is the server time of the message at Revision, or 0 if that is unknown.
 	UnixNano int64 `json:"time"`
 }
 
@@ -46,9 +46,13 @@ func Reached(h Head, n Node) bool {
 	// one of that name, if it was created later or has delivered a later message.
 	empty := n.Log == 0 && n.Settled == 0
 	sameLog := empty || n.Log >= h.Log || n.Newest.UnixNano >= h.Log
-	// A rewound log uses revisions again, at later times.
-	lostTail := n.Newest.Revision >= h.Revision && n.Newest.UnixNano < h.UnixNano
-	return n.Watching && sameLog && !lostTail
+	return n.Watching && sameLog && !LostTail(h, n)
+}
+
+// LostTail reports whether the node has applied messages that the log has lost. A rewound log uses revisions again, at
+// later times.
+func LostTail(h Head, n Node) bool {
+	return n.Newest.Revision >= h.Revision && n.Newest.UnixNano < h.UnixNano
 }
 
 // Serves decides whether a node serves its part of everything up to the head. The rejections of a node that is behind

@@ -169,6 +169,32 @@ func TestAReplacedLeaderReportsNoStaleTail(t *testing.T) {
 	}
 }
 
+// The rejection of a session's open names the token of ReadState.
+func TestAReplacedLeaderNamesNoStaleToken(t *testing.T) {
+	for name, ask := range map[string]func(w *troubled) error{
+		"open": func(w *troubled) error {
+			_, err := w.l.ReadState(w.t.Context())
+			return err
+		},
+		"append": func(w *troubled) error {
+			_, err := w.l.Append(w.t.Context(), Append{Append: protocol.Append{Token: "gen-0"}, Records: bodies("a")})
+			return err
+		},
+	} {
+		for _, v := range []verdict{delivers, deposedHeld} {
+			trouble(t, 4, func(w *troubled) {
+				testkit.Value(w.fence("gen-1")())
+				w.other(func(l *Leader) { testkit.Value(l.Fence(w.t.Context(), "gen-2")) })
+				w.log.script(nth(v, 1))
+
+				if err := ask(w); !errors.Is(err, ErrSuperseded) {
+					w.t.Errorf("%s: got %v, want %v", name, err, ErrSuperseded)
+				}
+			})
+		}
+	}
+}
+
 func TestAReplacedLeaderDoesNotFailARightMatch(t *testing.T) {
 	trouble(t, 4, func(w *troubled) {
 		w.appendElsewhere("x")

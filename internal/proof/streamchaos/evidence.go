@@ -123,8 +123,7 @@ func (j *judge) find(rule, format string, args ...any) {
 	}
 }
 
-// judgeStream returns the findings and counts for one stream.
-func judgeStream(e evidence) ([]Finding, Tally) {
+func newJudge(e evidence) *judge {
 	j := &judge{evidence: e, byID: map[uint64]*op{}, lies: map[uint64][]occurrence{}, fenceCalls: map[string][]*op{}}
 	for _, o := range e.ops {
 		j.byID[o.id] = o
@@ -132,6 +131,12 @@ func judgeStream(e evidence) ([]Finding, Tally) {
 			j.fenceCalls[o.token] = append(j.fenceCalls[o.token], o)
 		}
 	}
+	return j
+}
+
+// judgeStream returns the findings and counts for one stream.
+func judgeStream(e evidence) ([]Finding, Tally) {
+	j := newJudge(e)
 	j.replicas()
 	j.chain()
 	j.fences()

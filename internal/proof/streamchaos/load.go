@@ -1,8 +1,11 @@
 package streamchaos
 
 import (
+	"bufio"
 	"context"
+	"encoding/binary"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"net/http"
 	"strings"
@@ -100,15 +103,35 @@ func (t tapped) Do(q *http.Request) (*http.Response, error) {
 	if !strings.HasSuffix(q.URL.Path, "/AppendSession") {
 		return t.http.Do(q)
 	}
+	from := t.since()
+	q = q.WithContext(q.Context()) // a copy, since its body is replaced
+	if isProbe(q) {
+		return t.http.Do(q)
+	}
 	t.s.mu.Lock()
 	i := len(t.s.opens)
-	t.s.opens = append(t.s.opens, span{from: t.since()})
+	t.s.opens = append(t.s.opens, span{from: from})
 	t.s.mu.Unlock()
 	r, err := t.http.Do(q)
 	t.s.mu.Lock()
 	defer t.s.mu.Unlock()
 	t.s.opens[i].to = t.since()
 	return r, err
+}
+
+// isProbe reports whether a request for a session begins with an empty message. A producer sends such a request beside
+// a slow open, to look for a proxy. It opens nothing, and no rejection comes from it. q keeps its whole body.
+func isProbe(q *http.Request) bool {
+	const envelope = 5 // a byte of flags, and the message's length
+
+	body := bufio.NewReader(q.Body)
+	q.Body = struct {
+		io.Reader
+		io.Closer
+	}{body, q.Body}
+
+	prefix, err := body.Peek(envelope)
+	return err == nil && binary.BigEndian.Uint32(prefix[1:]) == 0
 }
 
 // session returns a separate client for a producer, and the record of its sessions.

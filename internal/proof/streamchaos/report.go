@@ -119,7 +119,7 @@ func (r *Report) Write(out io.Writer) {
 		fmt.Fprintf(out, "inconsistent: %s\n", f)
 	}
 	if len(r.Findings) > 0 {
-		fmt.Fprintf(out, "  data and logs: %s\n", r.Dir)
+		fmt.Fprintf(out, "  histories, data and logs: %s\n", r.Dir)
 	}
 	fmt.Fprintf(out, "  replay: %s\n", r.Replay)
 	fmt.Fprintf(out, "calls %d faults %d inconsistent %d\n", r.CallCount(), r.FaultCount(), len(r.Findings))

@@ -207,6 +207,11 @@ func (c *chaos) judge(ctx context.Context) (*Report, error) {
 			e.tail = c.tails[i]
 		}
 		findings, tally := judgeStream(e)
+		if len(findings) > 0 {
+			if err := os.WriteFile(filepath.Join(c.o.Dir, k.name+".history"), e.history(), 0o600); err != nil {
+				return r, fmt.Errorf("keep the history for %v: %w", findings, err)
+			}
+		}
 		r.Findings = append(r.Findings, findings...)
 		r.Streams = append(r.Streams, StreamReport{Name: k.name, Tally: tally})
 	}

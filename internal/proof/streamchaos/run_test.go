@@ -27,10 +27,15 @@ func TestMain(m *testing.M) {
 
 func run(t *testing.T, o Options) *Report {
 	t.Helper()
-	ctx := testkit.Within(t, 3*testkit.Patience) // for the start, the faults and the recovery
-	if o.Dir == "" {
-		o.Dir = t.TempDir() // Run removes a folder of its own if there are no findings
-	}
+	ctx := testkit.Within(t, 3*testkit.Patience)            // for the start, the faults and the recovery
+	o.Dir = testkit.Value(os.MkdirTemp("", "streamchaos-")) // t.TempDir is removed after a failure too
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Log("histories, data and logs:", o.Dir)
+			return
+		}
+		testkit.Must(t, os.RemoveAll(o.Dir))
+	})
 	o.Progress = func(p Progress) {
 		t.Logf("%.0f s: %v, %d faults, last %s", p.Since.Seconds(), p.Calls, p.Faults, p.Last)
 	}
@@ -94,7 +99,11 @@ func TestAPlantedBugIsFound(t *testing.T) {
 			unchecked: []string{"Nats-Expected-Last-Sequence:", "Nats-Expected-Last-Subject-Sequence"},
 			faults:    []fault{stalled(0), stalled(1)}, Settle: 15 * time.Second,
 		})
-		if slices.ContainsFunc(r.Findings, showsTheBug) {
+		if i := slices.IndexFunc(r.Findings, showsTheBug); i >= 0 {
+			history, err := os.ReadFile(filepath.Join(r.Dir, r.Findings[i].Stream+".history"))
+			if len(history) == 0 {
+				t.Errorf("got no history (%v), want one for %v", err, r.Findings[i])
+			}
 			return
 		}
 		t.Logf("this run found only %v", r.Findings)

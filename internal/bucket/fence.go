@@ -139,14 +139,20 @@ type fenceRead struct {
 	protocol.FenceSeen
 	token string // of a readable record
 	bad   error  // why it is unreadable
+	// during is the span of a read that found no record.
+	during Span
 }
 
 // readFence reads the fence record and compares it with token.
 func readFence(ctx context.Context, f kv.Fencer, token string) (fenceRead, error) {
+	began := time.Now()
 	rec, err := f.FenceRecord(ctx)
+	if none, ok := errors.AsType[*NoRecordError](err); ok {
+		return fenceRead{during: none.During}, nil
+	}
 	switch {
 	case errors.Is(err, kv.ErrKeyNotFound):
-		return fenceRead{}, nil
+		return fenceRead{during: Since(began)}, nil
 	case errors.Is(err, kv.ErrFenceRecord):
 		return fenceRead{FenceSeen: protocol.FenceSeen{Present: true}, bad: err}, nil
 	case err != nil:
@@ -279,21 +285,21 @@ func (f *FencedWriter) current(ctx context.Context, fencer kv.Fencer) (fenceRead
 		}
 	}
 	if err == nil {
-		f.remember(seen.FenceSeen, began)
+		f.remember(seen, began)
 	}
 	return seen, err
 }
 
 // remember caches the result of a read that began at the given time, if it admits the writer.
-func (f *FencedWriter) remember(seen protocol.FenceSeen, began time.Time) {
+func (f *FencedWriter) remember(seen fenceRead, began time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	switch {
 	case !seen.Present && f.Token == "":
-		f.absence.Saw(began)
+		f.absence.sawDuring(seen.during)
 		f.fenced = f.known.Present
 	case seen.Holds && seen.Revision >= f.known.Revision:
-		f.known, f.readAt, f.fenced = seen, began, true
+		f.known, f.readAt, f.fenced = seen.FenceSeen, began, true
 	}
 }
 

@@ -25,6 +25,8 @@ type FenceAbsence struct {
 	last FenceRead
 	// slowAt is when the first of the latest slow reads ended. It is zero if the last read was quick.
 	slowAt time.Time
+	// quickAt is when the last quick read ended.
+	quickAt time.Time
 }
 
 // FenceRead is a read that found no record. A write that relies on it carries it in its context.
@@ -51,21 +53,49 @@ func (r FenceRead) In(ctx context.Context) context.Context {
 // Expired reports whether it is too late to send a write that relies on r.
 func (r FenceRead) Expired() bool { return !r.SlowLink && !MaySend(time.Since(r.Began)) }
 
-// Saw records a read that began at the given time and has just found no record. The link counts as slow after two slow reads in
-// a row, since a single one is usually an outage that is over.
-func (a *FenceAbsence) Saw(began time.Time) {
+// LinkHasRecovered reports whether r found the link slow, and a later read was quick.
+func (r FenceRead) LinkHasRecovered(later Span) bool {
+	return r.SlowLink && later.Began.After(r.Began) && !isSlow(later)
+}
+
+func isSlow(read Span) bool { return read.Ended.Sub(read.Began) >= slowRead }
+
+// NoRecordError is the kv.ErrKeyNotFound of a bucket whose callers may have to wait for a read of the fence record.
+type NoRecordError struct {
+	// During is the span of the read itself.
+	During Span
+}
+
+func (*NoRecordError) Error() string { return kv.ErrKeyNotFound.Error() }
+
+func (*NoRecordError) Unwrap() error { return kv.ErrKeyNotFound }
+
+// Saw records a read that began at the given time and has just found no record.
+func (a *FenceAbsence) Saw(began time.Time) { a.sawDuring(Since(began)) }
+
+// sawDuring records a read that found no record. The link counts as slow after two slow reads in a row, since a single
+// one is usually an outage that is over, or has waited behind the writer's own backlog.
+//
+// So on a link that has been quick, the first slow read admits no write. Those writes would delay the second read too.
+func (a *FenceAbsence) sawDuring(read Span) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	now := time.Now()
 	switch {
-	case now.Sub(began) < slowRead:
+	case read.Began.Before(a.last.Began):
+		return
+	case !isSlow(read):
 		a.slowAt = time.Time{}
+		a.quickAt = read.Ended
+	case read.Began.Before(a.quickAt): // it has waited behind the writes that the quick read admitted
+		return
 	case a.slowAt.IsZero():
-		a.slowAt = now
+		a.slowAt = read.Ended
 	}
-	slowTwice := !a.slowAt.IsZero() && !began.Before(a.slowAt)
-	if !began.Before(a.last.Began) {
-		a.last = FenceRead{Began: began, ended: now, SlowLink: slowTwice}
+
+	slowTwice := !a.slowAt.IsZero() && !read.Began.Before(a.slowAt)
+	mayBeBacklog := isSlow(read) && !slowTwice && !a.quickAt.IsZero()
+	if !mayBeBacklog {
+		a.last = FenceRead{Began: read.Began, ended: read.Ended, SlowLink: slowTwice}
 	}
 }
 

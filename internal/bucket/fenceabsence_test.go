@@ -50,6 +50,18 @@ func TestAbsence(t *testing.T) {
 			{"a longer pause", func() { time.Sleep(slowLinkLasts) }, "after a read"},
 			{"a third slow read", func() { a.read(slowRead) }, "checked"},
 			{"a quick read again", func() { a.read(0) }, "unchecked"},
+			{"a pause and one slow read", func() {
+				time.Sleep(SendWithin)
+				a.read(slowRead)
+			}, "after a read"},
+			{"a quick read, and two slow ones behind its writes", func() {
+				began := time.Now().Add(time.Millisecond / 2)
+				a.read(time.Millisecond)
+				time.Sleep(slowRead)
+				a.Saw(began)
+				a.read(slowRead)
+			}, "after a read"},
+			{"the end of that backlog", func() { a.read(0) }, "unchecked"},
 			{"a refusal", func() {
 				err := a.Send(t.Context(), func(context.Context) error { return &kv.FenceMovedError{} })
 				if !errors.Is(err, ErrReadAgain) {

@@ -100,6 +100,9 @@ type batchWrite struct {
 	lost []*batchAttempt
 	// abandoned counts the attempts that the server has dropped after their first message.
 	abandoned int
+	// foundNoRoom is true once the server has had too many open batches. hasSlot is true while the batch counts in
+	// Bucket.openBatches.
+	foundNoRoom, hasSlot bool
 	// forever exempts the messages from the bucket's max age.
 	forever bool
 	// fences is true if the batch is a fence record, so that batch.Fence is no longer current after it.
@@ -156,6 +159,7 @@ func (b *Bucket) send(ctx, lookup context.Context, s *batchWrite) (kv.Version, e
 	}
 	c.guard(b, s.batch.Ops...)
 	s.b, s.lookup, s.call = b, lookup, c
+	defer s.releaseSlot()
 	v, err := b.complete(ctx, c, s, c.step(nil))
 	if err == nil && !s.fences {
 		b.tail.stored(s.batch.Fence, v.Seq())
@@ -258,12 +262,16 @@ func (b *Bucket) batchRefused(ctx context.Context, s *batchWrite, err error) (bu
 			return bucket.Busy, err
 		}
 		return bucket.Passing, err
-	case jsclient.CodeTooManyBatches, jsclient.CodeDuplicateInFlight:
+	case jsclient.CodeTooManyBatches:
+		s.noteNoRoom()
+		return bucket.Passing, err
+	case jsclient.CodeDuplicateInFlight:
 		return bucket.Passing, err
 	case jsclient.CodeDuplicateInBatch: // an earlier attempt is stored, and Bucket.complete finds its revision
 		return bucket.Lasting, err
 	case jsclient.CodeBatchIncomplete:
 		if !refused.begun { // 2.12 returns this code when too many batches are in flight
+			s.noteNoRoom()
 			return bucket.Passing, err
 		}
 		err = fmt.Errorf("%w: %w", kv.ErrBatchAbandoned, err)

@@ -43,8 +43,16 @@ func (b *Bucket) publishBatch(ctx, lookup context.Context, s *batchWrite) (last 
 	if err := o.build(s); err != nil {
 		return 0, err
 	}
+	if err := s.awaitSlot(ctx); err != nil {
+		return 0, err
+	}
 	if err := b.awaitSendable(ctx); err != nil {
 		return 0, fmt.Errorf("nothing stored: %w", jsclient.AsBucketError(b.name, err))
+	}
+	if s.hasSlot { // to start over would cost the batch its place in the queue
+		if ctx, err = b.renewFenceRead(ctx); err != nil {
+			return 0, fmt.Errorf("nothing stored: %w", err)
+		}
 	}
 	ctx, stop := b.api.WhileConnected(ctx)
 	defer stop()
@@ -73,6 +81,9 @@ func (b *Bucket) publishBatch(ctx, lookup context.Context, s *batchWrite) (last 
 	ctx, err = b.renewFenceRead(ctx) // an abandoned batch would count toward the server's limit for ten seconds
 	if err := cmp.Or(err, b.checkInTime(ctx), s.call.checkRepeat()); err != nil {
 		return 0, fmt.Errorf("nothing stored: %w", err)
+	}
+	if len(o.msgs) > 1 { // the server has accepted the batch
+		s.releaseSlot()
 	}
 	last, err = o.commit(ctx)
 	if refused, ok := errors.AsType[*refusedBatch](err); ok {

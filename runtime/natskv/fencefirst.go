@@ -1,8 +1,8 @@
 package natskv
 
 import (
-	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"strconv"
 	"time"
@@ -65,11 +65,21 @@ func (b *Bucket) renewFenceRead(ctx context.Context) (context.Context, error) {
 	if b.checkInTime(ctx) == nil {
 		return ctx, nil
 	}
-	read := bucket.FenceRead{Began: time.Now()}
-	if _, found, err := b.fenceEntry(ctx, 0); found || err != nil {
-		return ctx, cmp.Or(err, bucket.ErrReadAgain)
+	if last := b.sawNoRecord.Load(); last != nil {
+		renewed := bucket.FenceRead{Began: last.Began}.In(ctx)
+		if b.checkInTime(renewed) == nil {
+			return renewed, nil
+		}
 	}
-	return read.In(ctx), nil
+
+	_, err := b.FenceRecord(ctx)
+	if none, ok := errors.AsType[*bucket.NoRecordError](err); ok {
+		return bucket.FenceRead{Began: none.During.Began}.In(ctx), nil
+	}
+	if hasRecord := err == nil || errors.Is(err, kv.ErrFenceRecord); hasRecord {
+		return ctx, bucket.ErrReadAgain
+	}
+	return ctx, err
 }
 
 // storedFence is the stored fence record, and the state of the stream after it was read.

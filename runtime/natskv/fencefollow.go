@@ -62,10 +62,14 @@ func (b *Bucket) writeAtTail(ctx context.Context, name string, op kv.BatchOp, fe
 	if err != nil {
 		return kv.Version{}, false, fmt.Errorf("%s: %w", name, err)
 	}
+	// A write that does not know the tail keeps its slot during the proof. So a backlog waits for a few proofs.
+	slot := &tailSlot{tail: &b.tail}
+	defer slot.release()
 	missed := false
 	for attempt := range followTries {
 		var conflict error
 		if missed { // this key or another was written
+			slot.release()
 			expect, conflict = b.recheckKey(ctx, op.Key, decide, expect)
 		}
 		if attempt > 0 { // the proof finds the tail, and keeps a writer that is locked out from getting a conflict
@@ -76,7 +80,7 @@ func (b *Bucket) writeAtTail(ctx context.Context, name string, op kv.BatchOp, fe
 		}
 		h := b.opHeader(&op)
 		h[kvstream.HeaderExpectedSeq] = []string{strconv.FormatUint(expect, 10)}
-		seq, err := b.publishAtTail(ctx, name, b.message(op.Key, op.Value, h), fence)
+		seq, err := b.publishAtTail(ctx, name, b.message(op.Key, op.Value, h), fence, slot)
 		missed = jsclient.Code(err) == jsclient.CodeWrongLastSeq ||
 			jsclient.Code(err) == jsclient.CodeWrongLastSeqConstant
 		switch {

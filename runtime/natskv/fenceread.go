@@ -3,6 +3,7 @@ package natskv
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/nats/jsclient"
@@ -22,6 +23,11 @@ type checkedRecord struct {
 // A record that the server has stored only in part is a *kv.FenceRecordError. Its token does not hold, since a write that checks
 // one of the other keys still passes with the old token.
 func (b *Bucket) FenceRecord(ctx context.Context) (kv.FenceRecord, error) {
+	return b.fenceReads.Do(ctx, b.stream, b.readFenceRecord)
+}
+
+func (b *Bucket) readFenceRecord(ctx context.Context) (kv.FenceRecord, error) {
+	began := time.Now()
 	ctx, cancel := b.stream.Deadline(ctx)
 	defer cancel()
 	b, err := b.writeTarget(ctx)
@@ -35,7 +41,9 @@ func (b *Bucket) FenceRecord(ctx context.Context) (kv.FenceRecord, error) {
 			return kv.FenceRecord{}, err
 		}
 		if !found {
-			return kv.FenceRecord{}, fmt.Errorf("bucket %q has no fence: %w", b.name, kv.ErrKeyNotFound)
+			none := &bucket.NoRecordError{During: bucket.Since(began)}
+			b.sawNoRecord.Store(&none.During)
+			return kv.FenceRecord{}, fmt.Errorf("bucket %q has no fence: %w", b.name, none)
 		}
 		record, err := kv.ReadFenceRecord(b.name, &e)
 		if err != nil {

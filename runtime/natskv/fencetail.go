@@ -71,13 +71,40 @@ func (b *Bucket) publishUnder(ctx context.Context, c *call, msg *nats.Msg, fence
 	return b.publishIn(ctx, c.op, msg, &place{fence: fence})
 }
 
-// publishAtTail is publish for a message that checks its own key. It adds the expected last revision.
-func (b *Bucket) publishAtTail(ctx context.Context, op string, msg *nats.Msg, fence uint64) (uint64, error) {
+// tailSlot is one write's claim to be among the maxAtTail in flight.
+type tailSlot struct {
+	tail *tail
+	held bool
+}
+
+// acquire waits for the slot, unless it is held.
+func (s *tailSlot) acquire(ctx context.Context) error {
+	if s.held {
+		return nil
+	}
 	select {
-	case b.tail.conditional <- struct{}{}:
-		defer func() { <-b.tail.conditional }()
+	case s.tail.conditional <- struct{}{}:
+		s.held = true
+		return nil
 	case <-ctx.Done():
-		return 0, ctx.Err()
+		return ctx.Err()
+	}
+}
+
+func (s *tailSlot) release() {
+	if s.held {
+		s.held = false
+		<-s.tail.conditional
+	}
+}
+
+// publishAtTail is publish for a message that checks its own key. It adds the expected last revision. The caller must
+// release the slot.
+func (b *Bucket) publishAtTail(
+	ctx context.Context, op string, msg *nats.Msg, fence uint64, slot *tailSlot,
+) (uint64, error) {
+	if err := slot.acquire(ctx); err != nil {
+		return 0, b.api.WithDialFailure(err)
 	}
 	return b.publishIn(ctx, op, msg, &place{fence: fence, conditional: true})
 }

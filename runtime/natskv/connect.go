@@ -279,9 +279,13 @@ func (o ConnectOptions) natsOptions() (servers string, options []nats.Option, er
 	return servers, options, nil
 }
 
-// reconnectDelay backs off from 50 ms to 5 s, with jitter so that nodes don't all reconnect at once.
+// reconnectDelay grows by 50 ms with each attempt, up to 5 s, with jitter so that nodes don't all reconnect at once.
+//
+// A pause that doubled would be as long as the outage so far, and sessions would end after NATS is back. This one is
+// under a second after 5 s, and reaches its limit after three minutes.
 func reconnectDelay(attempts int) time.Duration {
-	return backoff.Shorten(backoff.Double(50*time.Millisecond, attempts, 5*time.Second))
+	const step, steps = 50 * time.Millisecond, 100
+	return backoff.Shorten(step * time.Duration(min(max(attempts, 1), steps)))
 }
 
 // JetStream returns the JetStream handle, or ErrNotConnected before Connect and after Shutdown.

@@ -18,6 +18,9 @@ import "time"
 //	revision 9   delete a  by another client; the servers restart, and forget the ID
 //
 // An attempt that expected revision 9 would create the row a second time. So the marker must be older than the write.
+//
+// A write to one replica takes the same steps with an ID that the server ignores. If the first copy is stored, the
+// second is refused, and the read of the key finds the ID. If the first copy is late, it is the one that is refused.
 
 // Lost reports that a write was sent but not acknowledged, so the server may have stored it. Expected is the revision
 // that its compare-and-swap required, or 0 for a create.
@@ -32,6 +35,15 @@ func (r Lost) applyTo(w *Write, _ time.Duration) {
 // RepeatWithin returns how long after its start the write may repeat a lost attempt. The other half of the time is for
 // that attempt's way to the leader.
 func (w *Write) RepeatWithin() time.Duration { return w.Guarded / 2 }
+
+// MayRepeatOn reports whether a lost attempt may be repeated on a stream that now has the revisions first to last.
+//
+// A stream that has lost revisions may reuse the expected one. And if the server ignores the ID, nothing refuses a
+// second copy of a create once the first is evicted.
+func (w *Write) MayRepeatOn(first, last uint64) bool {
+	mayBeEvicted := w.Window == 0 && w.expect == 0 && first > w.After+1
+	return last >= w.After && !mayBeEvicted
+}
 
 // stepAfterLoss is Step for a write with a lost attempt, which is not known to be stored.
 func (w *Write) stepAfterLoss(now time.Duration) Action {

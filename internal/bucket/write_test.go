@@ -54,6 +54,7 @@ func TestStepsOfAWrite(t *testing.T) {
 		match     = bucket.Write{Begins: 9, Window: 20 * time.Second}
 
 		guarded = bucket.Write{OwnKey: true, Window: 20 * time.Second, Guarded: 20 * time.Second, After: 8}
+		short   = bucket.Write{OwnKey: true, Guarded: 20 * time.Second, After: 8} // to one replica
 		batch   = bucket.Write{Window: 20 * time.Second, Guarded: 20 * time.Second}
 
 		lost      = bucket.Lost{Expected: 8}
@@ -93,6 +94,17 @@ func TestStepsOfAWrite(t *testing.T) {
 			"wait, send, key, wait, send"},
 		{"a lost create and a new delete", guarded,
 			results{bucket.Lost{}, waited, exists, read{Holds: true, Adopted: 9}}, "wait, send, key, unknown"},
+		{"one replica lacks the first copy", short, results{lost, waited, bucket.Stored{Revision: 9}},
+			"wait, send, stored 9"},
+		{"one replica has the first copy", short, results{lost, waited, moved, read{Revision: 9, Own: true}},
+			"wait, send, key, stored 9"},
+		{"one replica has a rival's message", short, results{lost, waited, moved, read{Revision: 9, Follows: true}},
+			"wait, send, key, absent"},
+		{"one replica has overwritten what followed", short,
+			results{lost, waited, moved, read{Revision: 10, Current: true}}, "wait, send, key, unknown"},
+		{"a key that has not moved may still get a late copy", short,
+			results{lost, bucket.Waited{GivesUp: true}, read{Holds: true, Revision: 8, Current: true}},
+			"wait, key, unknown"},
 		{"a lost batch that is stored", batch,
 			results{lost, waited, duplicate, bucket.Marked{Revision: 9, Duplicate: true}},
 			"wait, send, marker with ID, stored 9"},
@@ -166,6 +178,28 @@ func TestStepsOfAWrite(t *testing.T) {
 	} {
 		if got, want := play(test.write, test.results...), "send, "+test.want; got != want {
 			t.Errorf("%s:\n got %s\nwant %s", test.name, got, want)
+		}
+	}
+}
+
+func TestOnWhichStreamALostAttemptIsRepeated(t *testing.T) {
+	for _, test := range []struct {
+		name                  string
+		window                time.Duration
+		expected, first, last uint64
+		want                  bool
+	}{
+		{"an update", 0, 8, 1, 8, true},
+		{"an update after a rewind", 0, 5, 1, 7, false},
+		{"an update after an eviction", 0, 8, 10, 20, true},
+		{"a create", 0, 0, 9, 20, true},
+		{"a create after an eviction", 0, 0, 10, 20, false},
+		{"a create whose ID the server keeps", time.Minute, 0, 10, 20, true},
+	} {
+		w := bucket.Write{OwnKey: true, Window: test.window, Guarded: time.Minute, After: 8}
+		w.Step(bucket.Lost{Expected: test.expected}, 0)
+		if got := w.MayRepeatOn(test.first, test.last); got != test.want {
+			t.Errorf("%s: MayRepeatOn(%d, %d) = %v, want %v", test.name, test.first, test.last, got, test.want)
 		}
 	}
 }

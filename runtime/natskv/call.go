@@ -3,6 +3,8 @@ package natskv
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
+	"encoding/base64"
 	"errors"
 	"fmt"
 	"strconv"
@@ -10,6 +12,7 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 	"github.com/nats-io/nuid"
 
 	"github.com/typedfold/fold/internal/bucket"
@@ -21,8 +24,12 @@ import (
 
 // This file has the loop of every write. bucket.Write decides each step, and explains why a refusal needs a proof.
 
-// headerCallID is ours. It replaces Nats-Msg-Id where the server can't deduplicate, so that a read finds the ID.
+// headerCallID is ours. It replaces Nats-Msg-Id where the server can't or need not deduplicate, so that a read finds
+// the ID.
 const headerCallID = "Fold-Write"
+
+// shortIDWindow takes the place of the duplicate window for a write with a short ID. It is that window's default.
+const shortIDWindow = 2 * time.Minute
 
 // idRoom is enough for an ID and the headers of a message's conditions, apart from the bucket's name in one of them.
 const idRoom = 384
@@ -49,6 +56,8 @@ type call struct {
 	began time.Time
 	// idHeader is the header that carries id, or "" if the messages have none.
 	idHeader, id string
+	// hasShortID is true for a conditional write to one replica. See addShortID.
+	hasShortID bool
 	// rest is the number of messages after the first.
 	rest uint64
 	// failure is the error of a write that is not stored. refusal is the server's last one that needs a proof, and
@@ -64,11 +73,8 @@ type call struct {
 func (b *Bucket) newCall(op, key string, size int64, deduplicate bool) *call {
 	c := &call{retries: retries{op: op, key: key}, began: time.Now()}
 	config := &b.stream.Settings.Load().Config
-	size += idRoom + int64(len(b.stream.Prefix))
 	switch {
-	case config.Replicas <= 1 || config.Mirror != nil:
-	case config.MaxMsgSize > 0 && size > int64(config.MaxMsgSize):
-	case !b.api.Heartbeats && size > b.api.Conn.MaxPayload():
+	case config.Replicas <= 1 || config.Mirror != nil || !b.hasRoomForID(config, size):
 	case deduplicate && jsclient.ServerDeduplicates(config) && config.Duplicates > 0:
 		c.idHeader, c.id, c.write.Window = kvstream.HeaderMsgID, nuid.Next(), config.Duplicates
 	default:
@@ -77,20 +83,60 @@ func (b *Bucket) newCall(op, key string, size int64, deduplicate bool) *call {
 	return c
 }
 
+// hasRoomForID reports whether a message of this size is within the limits once it has an ID.
+func (b *Bucket) hasRoomForID(config *jetstream.StreamConfig, size int64) bool {
+	size += idRoom + int64(len(b.stream.Prefix))
+	if config.MaxMsgSize > 0 && size > int64(config.MaxMsgSize) {
+		return false
+	}
+	return b.api.Heartbeats || size <= b.api.Conn.MaxPayload()
+}
+
+// addShortID identifies a single message with a condition on its own key, if it goes to one replica and has room.
+//
+// One replica checks the condition before Nats-Msg-Id, so it would refuse a second copy without naming the first. A
+// read of the key has to find that copy, and the server need not keep the ID.
+func (c *call) addShortID(b *Bucket, size int64) {
+	config := &b.stream.Settings.Load().Config
+	isSoleReplica := config.Replicas <= 1 && config.Mirror == nil
+	if isSoleReplica && c.id == "" && !b.api.Heartbeats && b.hasRoomForID(config, size) {
+		c.idHeader, c.id, c.hasShortID = headerCallID, shortID(), true
+	}
+}
+
+// shortID returns 64 random bits. It only has to differ from the ID of the key's last message.
+func shortID() string {
+	var bits [8]byte
+	rand.Read(bits[:]) // never fails
+	return base64.RawURLEncoding.EncodeToString(bits[:])
+}
+
+// dropID takes the ID from the call and from h. The call can then no longer repeat a lost attempt.
+func (c *call) dropID(h nats.Header) {
+	delete(h, c.idHeader)
+	c.idHeader, c.id, c.hasShortID = "", "", false
+	c.write.Guarded = 0
+}
+
 // guard lets a call with a condition repeat an attempt whose reply is lost, if its ID can settle that. Heartbeats have
 // their own way, in writeBeat.
 func (c *call) guard(b *Bucket, ops ...kv.BatchOp) {
-	if c.write.Window == 0 || b.api.Heartbeats {
+	s := b.stream.Settings.Load()
+	window := c.write.Window
+	if c.hasShortID {
+		window = min(shortIDWindow, cmp.Or(s.Config.MaxAge, shortIDWindow))
+	}
+	if window == 0 || b.api.Heartbeats {
 		return
 	}
+
 	b.mutators.AwaitLostReplies()
-	s := b.stream.Settings.Load()
 	c.created, c.write.After = s.Created, b.api.Reach.Stored.Load()
 	if c.write.Begins != 0 {
-		c.write.Guarded = c.write.Window
+		c.write.Guarded = window
 	}
 	for i := range ops {
-		op, lasts := &ops[i], c.write.Window // which is at most the max age
+		op, lasts := &ops[i], window // which is at most the max age
 		if holdsAfterExpiry := op.At.IsUnknown() || s.Config.MaxMsgsPerSubject != 1; holdsAfterExpiry {
 			lasts = min(lasts, cmp.Or(op.Put.TTL, lasts))
 		}
@@ -127,8 +173,9 @@ func (c *call) prepareRepeat(ctx context.Context, b *Bucket) (context.Context, e
 		return ctx, err
 	}
 	s := b.stream.Settings.Load()
-	isSameLog := s.Created.Equal(c.created) && s.State.LastSeq >= c.write.After
-	if !isSameLog || !jsclient.ServerDeduplicates(&s.Config) {
+	isSameLog := s.Created.Equal(c.created) && c.write.MayRepeatOn(s.State.FirstSeq, s.State.LastSeq)
+	refusesCopies := jsclient.ServerDeduplicates(&s.Config) || (c.hasShortID && s.Config.Replicas <= 1)
+	if !isSameLog || !refusesCopies {
 		return ctx, kvstream.ErrLeaderChanged
 	}
 	return b.renewFenceRead(ctx)
@@ -201,7 +248,10 @@ func (b *Bucket) checksMayBeLate() bool {
 }
 
 func (c *call) send(ctx context.Context, w attempter, newID bool) bucket.Result {
-	if newID && c.id != "" {
+	switch {
+	case newID && c.hasShortID:
+		c.id = shortID()
+	case newID && c.id != "":
 		c.id = nuid.Next()
 	}
 	last, refused, err := w.attempt(ctx, c)

@@ -15,6 +15,8 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/nats/kvstream"
+	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/kv"
@@ -325,4 +327,29 @@ func TestSmallValuesAreReadOverALeafLinkWithoutAConsumer(t *testing.T) {
 			return nil
 		})
 	}
+}
+
+// One large row may have been read before the watch had it. A second shows that the watch does not see them all.
+func TestAWatchExcusesOneUnexpectedLargeRow(t *testing.T) {
+	onOneReplica(t, "two rows", 1, func(t *testing.T, s *split, _ kv.Version) {
+		large := strings.Repeat("v", 800_000)
+		s.put(t, "a", large)
+		s.put(t, "b", large)
+		s.proxy.remote.Store(true)
+		s.rebind(t)
+		natsperm.Local(s.nc).Store(kvstream.WatchedKeys("$KV.b."), new(bucket.LargeKeys))
+
+		for _, step := range []struct {
+			key        string
+			directGets int
+		}{{"a", 0}, {"b", 1}} {
+			s.proxy.then(answer{subject: "MSG.GET"}) // the link closes
+			testkit.Value(s.writer.Entry(testkit.Context(t), step.key))
+
+			testkit.Value(s.writer.Entry(testkit.Context(t), "k"))
+			if got := s.proxy.count("DIRECT.GET"); got != step.directGets {
+				t.Errorf("after %s, a small row's size was asked for %d times, want %d", step.key, got, step.directGets)
+			}
+		}
+	})
 }

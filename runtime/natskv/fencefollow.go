@@ -5,8 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strconv"
+	"time"
 
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/internal/nats/kvstream"
 	"github.com/typedfold/fold/runtime/kv"
@@ -57,11 +58,16 @@ func (b *Bucket) writeAtTail(ctx context.Context, name string, op kv.BatchOp, fe
 	if !b.stream.Unreplicated() {
 		return kv.Version{}, true, nil
 	}
-	decide := preconditionOf(&op)
-	expect, err := decide(expectAny, nil)
-	if err != nil {
+	s := tailWrite{&singleWrite{b: b, value: op.Value, header: b.opHeader(&op), decide: preconditionOf(&op)}, fence}
+	var err error
+	if s.expect, err = s.decide(expectAny, nil); err != nil {
 		return kv.Version{}, false, fmt.Errorf("%s: %w", name, err)
 	}
+
+	c := &call{retries: retries{op: name, key: op.Key}, began: time.Now(), write: bucket.Write{OwnKey: true}}
+	c.addShortID(b, jsclient.MessageSize(s.header, s.value))
+	c.guard(b, op)
+
 	// A write that does not know the tail keeps its slot during the proof. So a backlog waits for a few proofs.
 	slot := &tailSlot{tail: &b.tail}
 	defer slot.release()
@@ -70,7 +76,7 @@ func (b *Bucket) writeAtTail(ctx context.Context, name string, op kv.BatchOp, fe
 		var conflict error
 		if missed { // this key or another was written
 			slot.release()
-			expect, conflict = b.recheckKey(ctx, op.Key, decide, expect)
+			s.expect, conflict = b.recheckKey(ctx, op.Key, s.decide, s.expect)
 		}
 		if attempt > 0 { // the proof finds the tail, and keeps a writer that is locked out from getting a conflict
 			_, err := b.proveAt(ctx, fence)
@@ -78,21 +84,72 @@ func (b *Bucket) writeAtTail(ctx context.Context, name string, op kv.BatchOp, fe
 				return kv.Version{}, false, fmt.Errorf("%s: %w", name, err)
 			}
 		}
-		h := b.opHeader(&op)
-		h[kvstream.HeaderExpectedSeq] = []string{strconv.FormatUint(expect, 10)}
-		seq, err := b.publishAtTail(ctx, name, b.message(op.Key, op.Value, h), fence, slot)
-		missed = jsclient.Code(err) == jsclient.CodeWrongLastSeq ||
-			jsclient.Code(err) == jsclient.CodeWrongLastSeqConstant
+		seq, err := s.publish(ctx, c, slot)
+		if c.hasShortID && lacksRoom(err) {
+			c.dropID(s.header)
+			seq, err = s.publish(ctx, c, slot)
+		}
+		missed = missesTail(err)
 		switch {
 		case err == nil:
 			return kv.Revision(seq), false, nil
 		case missed, errors.Is(err, errTailUnknown):
 		case leaderless(err): // the proof of the next attempt waits for the stream
+		case errors.Is(err, kv.ErrOutcomeUnknown) && replyIsLost(err):
+			slot.release()
+			c.lost, c.failure = err, err
+			v, err := b.complete(ctx, c, s, c.step(bucket.Lost{Expected: s.expect}))
+			return v, false, err
 		default:
 			return kv.Version{}, false, b.writeRefused(name, op.Key, err)
 		}
 	}
 	return kv.Version{}, true, nil
+}
+
+// tailWrite is a conditional write that checks the record at revision fence by the stream's last revision.
+type tailWrite struct {
+	*singleWrite
+	fence uint64
+}
+
+func (s tailWrite) publish(ctx context.Context, c *call, slot *tailSlot) (uint64, error) {
+	h := fenceCheck{}.header(s.b, c.identify(s.header), s.expect)
+	return s.b.publishAtTail(ctx, c, s.b.message(c.key, s.value, h), s.fence, slot)
+}
+
+// attempt repeats a write whose reply is lost. Its condition on its own key refuses a second copy, as without a fence.
+func (s tailWrite) attempt(ctx context.Context, c *call) (seq uint64, r bucket.Refused, err error) {
+	if !s.b.stream.Unreplicated() { // several replicas can't check a fence in this way
+		return 0, r, kvstream.ErrLeaderChanged
+	}
+	if _, err := s.b.proveAt(ctx, s.fence); err != nil {
+		return 0, r, fmt.Errorf("%s: %w", c.op, err)
+	}
+
+	slot := &tailSlot{tail: &s.b.tail}
+	defer slot.release()
+	if seq, err = s.publish(ctx, c, slot); err == nil {
+		return seq, r, nil
+	}
+
+	r = refusalOf(err, fenceCheck{}, s.expect)
+	r.Named = 0 // it may be the stream's revision rather than the key's
+	switch {
+	case missesTail(err):
+		r.Cause = bucket.Mismatch
+	case errors.Is(err, errTailUnknown), leaderless(err):
+		r.Cause = bucket.Passing
+	default:
+		err = s.b.writeRefused(c.op, c.key, err)
+	}
+	return 0, r, err
+}
+
+// missesTail reports whether a message was refused because its key or the stream had another last revision.
+func missesTail(err error) bool {
+	code := jsclient.Code(err)
+	return code == jsclient.CodeWrongLastSeq || code == jsclient.CodeWrongLastSeqConstant
 }
 
 // recheckKey reads the key after a wrong-sequence error and evaluates the precondition again.

@@ -68,7 +68,7 @@ func (b *Bucket) publishUnder(ctx context.Context, c *call, msg *nats.Msg, fence
 		ack, err := b.publish(ctx, c.op, msg, c, b.api.Exchange)
 		return ack.Seq, err
 	}
-	return b.publishIn(ctx, c.op, msg, &place{fence: fence})
+	return b.publishIn(ctx, c, msg, &place{fence: fence})
 }
 
 // tailSlot is one write's claim to be among the maxAtTail in flight.
@@ -101,16 +101,16 @@ func (s *tailSlot) release() {
 // publishAtTail is publish for a message that checks its own key. It adds the expected last revision. The caller must
 // release the slot.
 func (b *Bucket) publishAtTail(
-	ctx context.Context, op string, msg *nats.Msg, fence uint64, slot *tailSlot,
+	ctx context.Context, c *call, msg *nats.Msg, fence uint64, slot *tailSlot,
 ) (uint64, error) {
 	if err := slot.acquire(ctx); err != nil {
 		return 0, b.api.WithDialFailure(err)
 	}
-	return b.publishIn(ctx, op, msg, &place{fence: fence, conditional: true})
+	return b.publishIn(ctx, c, msg, &place{fence: fence, conditional: true})
 }
 
-func (b *Bucket) publishIn(ctx context.Context, op string, msg *nats.Msg, p *place) (uint64, error) {
-	ack, err := b.publish(ctx, op, msg, nil, func(ctx context.Context, msg *nats.Msg) (*nats.Msg, error) {
+func (b *Bucket) publishIn(ctx context.Context, c *call, msg *nats.Msg, p *place) (uint64, error) {
+	ack, err := b.publish(ctx, c.op, msg, c, func(ctx context.Context, msg *nats.Msg) (*nats.Msg, error) {
 		return b.api.ExchangeWith(ctx, msg, func(ctx context.Context, msg *nats.Msg) (*nats.Msg, error) {
 			return b.requestInOrder(ctx, msg, p)
 		})

@@ -223,8 +223,9 @@ func TestALostMessageOrReplyHoldsUpNoOtherFencedWrite(t *testing.T) {
 					wantAtMost(t, l.run(4, 10, l.create), most)
 					later := func(caller int, key string) error { return l.create(caller, key+".later") }
 					wantAtMost(t, l.run(4, 10, later), writeCost{sent: 80, stored: 40, roundTrips: 10})
-					if err := <-result; !errors.Is(err, kv.ErrOutcomeUnknown) {
-						t.Errorf("the write without a reply returned %v", err)
+					want := map[string]error{"create": nil, "put": kv.ErrOutcomeUnknown}[kind]
+					if err := <-result; !errors.Is(err, want) {
+						t.Errorf("the write without a reply returned %v, want %v", err, want)
 					}
 				})
 			})

@@ -1,6 +1,7 @@
 package natskv
 
 import (
+	"regexp"
 	"testing"
 
 	"github.com/nats-io/nats.go/jetstream"
@@ -37,6 +38,12 @@ func TestFormatOfHeaders(t *testing.T) {
 		for name, want := range headers {
 			testkit.Released(t, "the header "+name+" of key "+key, stored.Header.Get(name), want)
 		}
+	}
+
+	testkit.Value(b.Create(ctx, "created", nil, kv.PutOptions{}))
+	id := testkit.Value(stream.GetLastMsgForSubject(ctx, "$KV.b.created")).Header.Get("Fold-Write")
+	if !regexp.MustCompile(`^[\w-]{11}$`).MatchString(id) {
+		t.Errorf("a create on one replica has the ID %q, want 11 characters of URL-safe base64", id)
 	}
 
 	testkit.Released(t, "the header with a write's ID", headerCallID, "Fold-Write")

@@ -12,7 +12,6 @@ import (
 	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/internal/nats/kvstream"
-	"github.com/typedfold/fold/internal/nats/natsdial"
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -116,7 +115,11 @@ func (b *Bucket) write(ctx context.Context, name string, op kv.BatchOp) (kv.Vers
 	// an ID only while a replica is silent.
 	deduplicate := fence != 0 || isConditional(&op) || b.api.Reach.MayHaveTwoLeaders()
 	s := &singleWrite{b: b, value: op.Value, header: b.opHeader(&op), decide: preconditionOf(&op), fence: fence}
-	c := b.newCall(name, op.Key, jsclient.MessageSize(s.header, s.value), deduplicate)
+	size := jsclient.MessageSize(s.header, s.value)
+	c := b.newCall(name, op.Key, size, deduplicate)
+	if isConditional(&op) {
+		c.addShortID(b, size)
+	}
 	c.guard(b, op)
 	return b.writeAs(ctx, c, s)
 }
@@ -194,10 +197,19 @@ func (s *singleWrite) attempt(ctx context.Context, c *call) (seq uint64, r bucke
 		r.Cause = bucket.Busy
 	case isMismatch(err), isDuplicate(err), leaderless(err):
 		r.Cause = bucket.Passing
+	case c.hasShortID && c.lost == nil && lacksRoom(err):
+		// A full bucket still takes a message that is no larger than the one that it replaces.
+		c.dropID(s.header)
+		r.Cause = bucket.Passing
 	default:
 		r.Cause, err = bucket.Lasting, b.writeRefused(c.op, c.key, err)
 	}
 	return 0, r, err
+}
+
+// lacksRoom reports whether a write was refused for its size.
+func lacksRoom(err error) bool {
+	return isFull(err) || isOutOfStorage(err) || errors.Is(err, bucket.ErrTooLarge)
 }
 
 func (s *singleWrite) recheck(ctx context.Context, c *call, forProof bool) (r bucket.KeyRead, err error) {
@@ -328,10 +340,8 @@ func (b *Bucket) awaitSendable(ctx context.Context) error {
 	if err := b.stream.AwaitLeader(ctx); err != nil {
 		return err
 	}
-	for !b.api.IsUrgent(ctx) && b.api.Conn.IsReconnecting() { // an urgent message can take a second connection
-		if err := b.stream.Connected(ctx); err != nil && ctx.Err() != nil {
-			return fmt.Errorf("%w: %s: %w", ErrNotConnected, natsdial.WhyDown(b.api.Conn), ctx.Err())
-		}
+	if err := b.stream.AwaitConnection(ctx); err != nil {
+		return err
 	}
 	if !b.api.IsUrgent(ctx) && b.api.Conn.IsClosed() {
 		return nats.ErrConnectionClosed

@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/internal/sys/backoff"
 )
@@ -31,12 +32,61 @@ var (
 	ErrNoReply       = errors.New("the bucket's stream leader answers requests, but has not answered the write")
 )
 
-// readAgain reports whether a write's read failed only because the connection moved to another server.
-func (st *Stream) readAgain(ctx context.Context, err error) bool {
-	if st.API.IsUrgent(ctx) { // it does not wait for the connection, since a second one may be quicker
-		return errors.Is(err, nats.ErrDisconnected) && backoff.Sleep(ctx, WriteWaitFirst) == nil
+// codeStreamOffline is a cluster's answer while the server of a stream's only replica is down.
+const codeStreamOffline = 10118
+
+// readThroughRestart calls read again while it fails because the connection is down or the bucket's server restarts.
+// All calls share one deadline.
+func (st *Stream) readThroughRestart(ctx context.Context, read func(context.Context) error) error {
+	ctx, cancel := st.Deadline(ctx)
+	defer cancel()
+
+	for {
+		err := read(ctx)
+
+		var pause time.Duration
+		switch {
+		case errors.Is(err, nats.ErrDisconnected): // behind a proxy, nats.go reports that after each failed handshake
+			pause = WriteWaitFirst
+		case st.isRestarting(err):
+			pause = backoff.Shorten(2 * jsclient.NoLeaderPause)
+		default:
+			return err
+		}
+
+		if down := st.AwaitConnection(ctx); down != nil {
+			return fmt.Errorf("%w: %w", err, down)
+		}
+		if ended := backoff.Sleep(ctx, pause); ended != nil {
+			return fmt.Errorf("%w: %w", err, ended)
+		}
 	}
-	return errors.Is(err, nats.ErrDisconnected) && ctx.Err() == nil && st.Connected(ctx) == nil
+}
+
+// isRestarting reports whether err may mean that the server of the only replica is stopping or down. A server stops
+// JetStream before it closes its connections. Behind a leaf node, no responders means that the link is down.
+func (st *Stream) isRestarting(err error) bool {
+	if !errors.Is(err, nats.ErrNoResponders) {
+		return jsclient.Code(err) == codeStreamOffline
+	}
+
+	info := st.API.Reach.LastInfo()
+	if info == nil || st.API.Heartbeats {
+		return false
+	}
+	// The name of the server, which shows whether the stream is local, is known only while it is connected.
+	return !st.API.Conn.IsConnected() || jsapi.Local(st.API.Conn, info)
+}
+
+// AwaitConnection waits while the client reconnects. If ctx ends first, the error says why the connection is down.
+// An urgent request does not wait, since it can take a second connection.
+func (st *Stream) AwaitConnection(ctx context.Context) error {
+	for !st.API.IsUrgent(ctx) && st.API.Conn.IsReconnecting() {
+		if err := st.Connected(ctx); err != nil && ctx.Err() != nil {
+			return fmt.Errorf("%w: %w", err, ctx.Err())
+		}
+	}
+	return nil
 }
 
 // AskLeader waits until the settings are those that a stream leader has reported since a time. All waiting writes share
@@ -72,9 +122,10 @@ func (st *Stream) AwaitLeader(ctx context.Context) error {
 // WhileLeading returns a context that also ends, with ErrLeaderChanged, when an answer is overdue and the stream has a
 // new leader. The answer of a leader that hung or was cut off would never come.
 //
-// While the caller can repeat its write, the context ends sooner, and also with ErrNoReply.
+// While the caller can repeat its write, the context ends sooner, and also with ErrNoReply. Only then does it end for a
+// single replica, whose server may have restarted without closing this client's connection.
 func (st *Stream) WhileLeading(ctx context.Context, repeatsUntil time.Time) (_ context.Context, stop func()) {
-	if st.Unreplicated() {
+	if st.Unreplicated() && !time.Now().Before(repeatsUntil) {
 		return ctx, func() {}
 	}
 	reach, sent := st.API.Reach, time.Now()
@@ -97,7 +148,7 @@ func (st *Stream) WhileLeading(ctx context.Context, repeatsUntil time.Time) (_ c
 			changed = changed || isNewLeader
 			repeats := since.Add(patience).Before(repeatsUntil)
 			switch waited := since.Sub(sent); {
-			case st.Unreplicated():
+			case st.Unreplicated() && !repeats:
 				return
 			case err != nil:
 			case changed && (repeats || waited >= jsclient.ResendEvery):

@@ -167,14 +167,14 @@ func (st *Stream) IsSmall(bytes uint64) bool {
 	return bytes <= uint64(jsapi.LargestGet(st.API.Conn.MaxPayload()))
 }
 
-// ReadMessage reads a message for a write, so it tries again when the connection moves to another server.
+// ReadMessage reads a message for a write, so it waits for a connection and for a server that restarts.
 func (st *Stream) ReadMessage(
 	ctx context.Context, req jsclient.MsgGetRequest,
 ) (msg jsclient.StoredMsg, found bool, err error) {
-	msg, found, err = st.Read(ctx, req)
-	for st.readAgain(ctx, err) {
+	err = st.readThroughRestart(ctx, func(ctx context.Context) (err error) {
 		msg, found, err = st.Read(ctx, req)
-	}
+		return err
+	})
 	if err != nil {
 		return msg, false, jsclient.AsBucketError(st.Bucket, err)
 	}

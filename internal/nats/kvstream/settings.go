@@ -41,10 +41,11 @@ func (st *Stream) RecentSettings() *Settings {
 
 // ReadSettings reads the stream's info from its leader, and caches it.
 func (st *Stream) ReadSettings(ctx context.Context) (*jetstream.StreamInfo, error) {
-	info, err := st.API.StreamInfo(ctx, st.Name)
-	for st.readAgain(ctx, err) {
+	var info *jetstream.StreamInfo
+	err := st.readThroughRestart(ctx, func(ctx context.Context) (err error) {
 		info, err = st.API.StreamInfo(ctx, st.Name)
-	}
+		return err
+	})
 	if err != nil {
 		return nil, jsclient.AsBucketError(st.Bucket, err)
 	}

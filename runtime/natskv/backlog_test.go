@@ -170,8 +170,20 @@ func TestAFencedBacklogSharesItsReadsAndProofs(t *testing.T) {
 		testkit.Must(t, create(t.Context(), "first"))
 
 		s.restart(create)
+		s.wantAtMost("reads of the settings", &s.infos, 2*kvstream.MaxReads)
 		s.wantAtMost("proofs", &s.proofs, backlogCalls/4)
 		s.wantAtMost("batches", &s.batches, 0)
+	})
+}
+
+func TestABacklogWithTTLsSharesItsReadsOfTheSettings(t *testing.T) {
+	natstest.Virtual(t, func(t *testing.T) {
+		s := newBusyService(t, jetstream.FileStorage)
+		s.restart(func(ctx context.Context, key string) error {
+			_, err := s.Put(ctx, key, nil, kv.PutOptions{TTL: time.Hour})
+			return err
+		})
+		s.wantAtMost("reads of the settings", &s.infos, 2*kvstream.MaxReads)
 	})
 }
 

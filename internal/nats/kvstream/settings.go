@@ -41,6 +41,10 @@ func (st *Stream) RecentSettings() *Settings {
 
 // ReadSettings reads the stream's info from its leader, and caches it.
 func (st *Stream) ReadSettings(ctx context.Context) (*jetstream.StreamInfo, error) {
+	return st.settingsReads.Do(ctx, st, st.readSettings)
+}
+
+func (st *Stream) readSettings(ctx context.Context) (*jetstream.StreamInfo, error) {
 	var info *jetstream.StreamInfo
 	err := st.readThroughRestart(ctx, func(ctx context.Context) (err error) {
 		info, err = st.API.StreamInfo(ctx, st.Name)

@@ -58,6 +58,7 @@ type Stream struct {
 	asking         chan struct{}             // cancellable lock of AskLeader
 	consumerDenied atomic.Pointer[time.Time] // when a read was last denied its consumer
 	remote         remoteReads
+	settingsReads  SharedRead[*jetstream.StreamInfo]
 }
 
 // New returns a stream of which nothing is known yet. It sends no request.

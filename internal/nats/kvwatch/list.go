@@ -7,11 +7,16 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/nats/jsclient"
+	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// listStall is how long a listing may make no progress before it fails.
-const listStall = 30 * time.Second
+const (
+	// listStall is how long a listing may make no progress before it fails.
+	listStall = 30 * time.Second
+	// listTries is how many consumers a listing creates at most, and listPause is the first pause between two.
+	listTries, listPause = 5, 50 * time.Millisecond
+)
 
 // List is a re-list that stops once the frontier has reached the log's head and nothing is pending. A key that is
 // overwritten meanwhile moves behind that head, and the pending count may not show it yet, so list then reads the head
@@ -20,8 +25,32 @@ func (src *Source) List(ctx context.Context, scope kv.Scope, kind Kind, visit fu
 	return src.ListFrom(ctx, kv.OpenRequest{Scope: scope}, kind, visit)
 }
 
-// ListFrom is list for a request, which may have a cursor.
+// ListFrom is List for a request, which may have a cursor.
+//
+// It starts again if it loses its consumer before it has visited anything. That happens in a healthy cluster too: the
+// answer to the creation can overtake the consumer's subscription, so that the first pull has no responders.
 func (src *Source) ListFrom(ctx context.Context, req kv.OpenRequest, kind Kind, visit func(*kv.Update) bool) error {
+	visited := false
+	noteVisit := func(u *kv.Update) bool {
+		visited = true
+		return visit(u)
+	}
+
+	for try := 1; ; try++ {
+		err := src.listOnce(ctx, req, kind, noteVisit)
+		lost, ok := errors.AsType[*lostError](err)
+		if !ok || !lost.ofConsumer || visited || try == listTries {
+			return err
+		}
+
+		if backoff.Sleep(ctx, backoff.Shorten(backoff.Double(listPause, try-1, time.Second))) != nil {
+			return errors.Join(err, context.Cause(ctx))
+		}
+	}
+}
+
+// listOnce lists with one consumer.
+func (src *Source) listOnce(ctx context.Context, req kv.OpenRequest, kind Kind, visit func(*kv.Update) bool) error {
 	w, err := src.open(ctx, req, kind)
 	if err != nil {
 		return err

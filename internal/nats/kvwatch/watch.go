@@ -265,7 +265,10 @@ func (w *watch) loseLocked(why string, cause error) {
 
 // loseConsumerLocked is loseLocked for a consumer that has failed, as when its server has.
 func (w *watch) loseConsumerLocked(why string, cause error) {
-	w.endLocked(&lostError{bucket: w.stream.Bucket, why: why, err: cause, ofReplica: w.stream.API.Reach.IsReplicated()})
+	w.endLocked(&lostError{
+		bucket: w.stream.Bucket, why: why, err: cause,
+		ofConsumer: true, ofReplica: w.stream.API.Reach.IsReplicated(),
+	})
 }
 
 func (w *watch) endLocked(lost *lostError) {
@@ -335,6 +338,8 @@ type lostError struct {
 	bucket string
 	why    string
 	err    error
+	// ofConsumer is true if the consumer has failed or can't be reached.
+	ofConsumer bool
 	// ofReplica is true if the error also matches bucket.ErrReplicaLost.
 	ofReplica bool
 }

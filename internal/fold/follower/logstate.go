@@ -155,6 +155,12 @@ func (f *Follower) FenceLacksBatches() bool {
 	return info.Fenced && !info.Batches
 }
 
+// AllowsBatchesSince reports whether the latest reading is from after a time, and shows that the log allows batches.
+func (f *Follower) AllowsBatchesSince(t time.Time) bool {
+	latest := f.log.latest.Load()
+	return latest.info.Batches && latest.at.After(t)
+}
+
 // usedLasts is how long a reading tells how full the log is. A node that is cut off must not go on reporting a bucket
 // that has room again.
 const usedLasts = 10 * time.Minute

@@ -158,16 +158,3 @@ func (st *Stream) CreateKeyValueWarning() string {
 	}
 	return " (a service that calls CreateKeyValue with the old settings will then not start, so have it call KeyValue)"
 }
-
-// NoBatches returns the error for a bucket without atomic batches. cause may be nil.
-func (st *Stream) NoBatches(op string, cause error) error {
-	detail := fmt.Sprintf("bucket %q does not allow atomic batches, which need nats-server 2.12", st.Bucket)
-	if cause != nil {
-		detail += ": " + cause.Error()
-	}
-	return &kv.UnsupportedError{
-		Op: op, Setting: "AtomicPublish", Detail: detail,
-		Advice: "open the bucket with fold.BucketConfig.TurnOnAtomicPublish, or run " + st.FixCommand("--batches") +
-			"; it needs nats-server 2.12",
-	}
-}

@@ -93,7 +93,8 @@ func (b *Bucket) fenceFindings(ctx context.Context, bound *natskv.Bucket, c *con
 		return nil
 	}
 	return []Finding{b.finding(Problem, "fence", "run: "+b.fixCommand("--batches"),
-		"has a fence but allows no batches, so no new leader can take over; nats kv edit and UpdateKeyValue turn them off")}
+		"has a fence but allows no batches, so the leader's conditional writes fail and no new leader can take over; "+
+			"nats kv edit and CreateOrUpdateKeyValue turn them off")}
 }
 
 // sizeFindings reports a bucket whose cleaners have had to remove delete markers early.

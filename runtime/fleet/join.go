@@ -288,7 +288,7 @@ func (n *node) locate(ctx context.Context) error {
 	if n.origin != nil && !n.origin.absent {
 		return nil
 	}
-	o, err := findOriginWith(ctx, n.js, n.bucket, (*origin).lookUpQuickly)
+	o, err := findOriginWith(ctx, n.js, n.bucket, (*origin).lookUpQuickly, 1)
 	if err != nil {
 		return err
 	}

@@ -106,7 +106,7 @@ func (r *roster) list(ctx context.Context, old *listing, info kv.LogInfo) (*list
 func (r *roster) readsMessages(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, contactTimeout)
 	defer cancel()
-	err := callAPI(ctx, r.js, "STREAM.MSG.GET.KV_"+r.Name(), map[string]int{"seq": 1}, &struct{}{})
+	err := r.api.Request(ctx, "STREAM.MSG.GET.KV_"+r.Name(), map[string]int{"seq": 1}, &struct{}{})
 	return err == nil || errors.Is(err, jetstream.ErrMsgNotFound)
 }
 

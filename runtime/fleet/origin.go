@@ -2,7 +2,6 @@ package fleet
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
@@ -18,11 +17,7 @@ import (
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
-const (
-	maxMirrors = 8
-	// apiTimeout bounds a request that does not go through natskv.
-	apiTimeout = 5 * time.Second
-)
+const maxMirrors = 8
 
 // origin is a bucket that is not a mirror. Its fleet includes the nodes that follow its mirrors.
 type origin struct {
@@ -34,19 +29,28 @@ type origin struct {
 	consumers int
 	// absent is true if only the roster was found.
 	absent bool
+	// tries is how often an unanswered read is sent.
+	tries int
+}
+
+// api returns the client for the requests that do not go through natskv.
+func (o *origin) api() jsapi.Client {
+	return jsapi.Client{JS: o.js, Send: natsperm.Request, Tries: o.tries}
 }
 
 // findOrigin follows a chain of mirrors. A bucket that does not exist is an origin if it has a roster.
 func findOrigin(ctx context.Context, js jetstream.JetStream, bucket string) (*origin, error) {
-	return findOriginWith(ctx, js, bucket, (*origin).lookUp)
+	return findOriginWith(ctx, js, bucket, (*origin).lookUp, jsapi.CommandTries)
 }
 
 // lookUp is the type of origin.lookUp and origin.lookUpQuickly.
 type lookUp func(*origin, context.Context) (*jetstream.StreamSource, error)
 
-func findOriginWith(ctx context.Context, js jetstream.JetStream, bucket string, look lookUp) (*origin, error) {
+func findOriginWith(
+	ctx context.Context, js jetstream.JetStream, bucket string, look lookUp, tries int,
+) (*origin, error) {
 	for range maxMirrors {
-		o := &origin{channel: channel{js.Conn(), bucket}, js: js}
+		o := &origin{channel: channel{js.Conn(), bucket}, js: js, tries: tries}
 		m, err := look(o, ctx)
 		if err != nil {
 			return nil, err
@@ -73,7 +77,7 @@ type domainInfo struct {
 // lookUpQuickly is lookUp in one request, for a node, which tries again by itself. It leaves o.data unopened.
 func (o *origin) lookUpQuickly(ctx context.Context) (*jetstream.StreamSource, error) {
 	var info domainInfo
-	err := callAPI(ctx, o.js, "STREAM.INFO.KV_"+o.bucket, nil, &info)
+	err := o.api().Request(ctx, "STREAM.INFO.KV_"+o.bucket, nil, &info)
 	if err != nil && ctx.Err() == nil && !errors.Is(err, nats.ErrPermissionViolation) {
 		return o.lookUp(ctx) // it can find the roster alone, or explain the error
 	}
@@ -93,9 +97,9 @@ func (o *origin) lookUp(ctx context.Context) (_ *jetstream.StreamSource, err err
 		return nil, unbound
 	}
 	var info domainInfo
-	err = callAPI(ctx, o.js, "STREAM.INFO.KV_"+o.bucket, nil, &info)
+	err = o.api().Request(ctx, "STREAM.INFO.KV_"+o.bucket, nil, &info)
 	if unbound != nil && errors.Is(err, jetstream.ErrStreamNotFound) {
-		if err = callAPI(ctx, o.js, "STREAM.INFO."+side.Roster.Stream(o.bucket), nil, &info); err != nil {
+		if err = o.api().Request(ctx, "STREAM.INFO."+side.Roster.Stream(o.bucket), nil, &info); err != nil {
 			return nil, unbound
 		}
 		o.absent, info.StreamInfo = true, jetstream.StreamInfo{}
@@ -108,27 +112,6 @@ func (o *origin) lookUp(ctx context.Context) (_ *jetstream.StreamSource, err err
 	}
 	o.domain, o.consumers = info.Domain, info.State.Consumers
 	return info.Config.Mirror, err
-}
-
-// callAPI sends one request to the JetStream API, and decodes the reply into out. A refusal is a *jetstream.APIError.
-func callAPI(ctx context.Context, js jetstream.JetStream, subject string, body, out any) (err error) {
-	msg := &nats.Msg{Subject: jsapi.Prefix(js) + subject}
-	if body != nil {
-		if msg.Data, err = json.Marshal(body); err != nil {
-			return err
-		}
-	}
-	ctx, cancel := context.WithTimeout(ctx, apiTimeout)
-	defer cancel()
-	reply, err := natsperm.Request(ctx, js.Conn(), msg)
-	if err != nil {
-		return err
-	}
-	var refusal struct{ Error *jetstream.APIError }
-	if json.Unmarshal(reply.Data, &refusal) == nil && refusal.Error != nil {
-		return refusal.Error
-	}
-	return json.Unmarshal(reply.Data, out)
 }
 
 // home identifies the fleet of a node that answers. Questions cross leaf connections, so they also reach the nodes of other

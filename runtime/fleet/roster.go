@@ -59,6 +59,7 @@ func (e entry) secondKey() string { return e.Name + "=" + e.Instance }
 type roster struct {
 	*natskv.Bucket
 	js       jetstream.JetStream
+	api      jsapi.Client
 	set      *side.Set
 	listed   atomic.Pointer[listing]
 	maxBytes atomic.Int64 // as of the first listing
@@ -74,7 +75,9 @@ func (o *origin) roster() (*roster, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &roster{Bucket: b, js: o.js, set: side.Of(o.js, o.bucket, natsperm.Request)}, nil
+
+	set := side.Of(o.js, o.bucket, natsperm.Request).WithTries(o.tries)
+	return &roster{Bucket: b, js: o.js, api: o.api(), set: set}, nil
 }
 
 var errReplaced = errors.New("it was re-created or restored meanwhile")
@@ -96,7 +99,7 @@ func (r *roster) mayBeFull(info kv.LogInfo) bool {
 func (r *roster) lacks(ctx context.Context, key string) bool {
 	var info jetstream.StreamInfo
 	listKey := map[string]string{"subjects_filter": "$KV." + r.Name() + "." + key}
-	return callAPI(ctx, r.js, "STREAM.INFO.KV_"+r.Name(), listKey, &info) == nil && len(info.State.Subjects) == 0
+	return r.api.Request(ctx, "STREAM.INFO.KV_"+r.Name(), listKey, &info) == nil && len(info.State.Subjects) == 0
 }
 
 // explain adds the context and the hint to an error of the roster. err may be nil.
@@ -150,7 +153,7 @@ func (r *roster) purgeForGood(ctx context.Context, e entry, info *jetstream.Stre
 func (r *roster) purge(ctx context.Context, key string, last uint64) (removed bool, err error) {
 	var reply struct{ Purged uint64 }
 	purge := jetstream.StreamPurgeRequest{Subject: "$KV." + r.Name() + "." + key, Sequence: last + 1}
-	err = callAPI(ctx, r.js, "STREAM.PURGE.KV_"+r.Name(), purge, &reply)
+	err = r.api.Request(ctx, "STREAM.PURGE.KV_"+r.Name(), purge, &reply)
 	return reply.Purged > 0, err
 }
 
@@ -190,18 +193,9 @@ func (r *roster) mark(ctx context.Context, key string, at uint64) (uint64, error
 	}
 	msg.Header.Set("KV-Operation", "DEL")
 	msg.Header.Set(jetstream.ExpectedLastSubjSeqHeader, strconv.FormatUint(at, 10))
-	reply, err := natsperm.Request(ctx, r.js.Conn(), msg)
-	if err != nil {
-		return 0, err
-	}
-	var ack struct {
-		Seq   uint64
-		Error *jetstream.APIError
-	}
-	err = json.Unmarshal(reply.Data, &ack)
-	if ack.Error != nil {
-		return 0, ack.Error
-	}
+
+	var ack struct{ Seq uint64 }
+	err := r.api.Exchange(ctx, msg, &ack)
 	return ack.Seq, err
 }
 

@@ -1,5 +1,7 @@
 // Package jsapi reads JetStream's wire formats for the two adapters, natskv and jslog: the prefix of the API's subjects,
 // the reply subject of a delivery, and the status messages of a pull consumer. Package pullbudget sends their pull requests.
+//
+// Its Client sends the requests that manage buckets, side buckets and fleets.
 package jsapi
 
 import (

@@ -3,7 +3,6 @@ package setup
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -24,14 +23,22 @@ import (
 type Bucket struct {
 	js           jetstream.JetStream
 	name, stream string
+	tries        int // of an unanswered request
 }
 
 // Of returns a bucket, without contacting the server.
 func Of(js jetstream.JetStream, name string) *Bucket {
-	return &Bucket{js: js, name: name, stream: "KV_" + name}
+	return &Bucket{js: js, name: name, stream: "KV_" + name, tries: jsapi.CommandTries}
 }
 
-func (b *Bucket) sides() *side.Set { return side.Of(b.js, b.name, natsperm.Request) }
+// OfNode is like Of, for the background tasks of a node, which give up sooner.
+func OfNode(js jetstream.JetStream, name string) *Bucket {
+	b := Of(js, name)
+	b.tries = nodeTries
+	return b
+}
+
+func (b *Bucket) sides() *side.Set { return side.Of(b.js, b.name, natsperm.Request).WithTries(b.tries) }
 
 // domain returns the JetStream domain that the bucket's requests name, or "".
 func (b *Bucket) domain() string { return jsapi.Domain(jsapi.Prefix(b.js)) }
@@ -52,48 +59,21 @@ func (b *Bucket) fixCommand(flags ...string) string {
 }
 
 const (
-	// A cluster does not answer during an election, so a request is sent up to requestTries times.
-	requestTimeout, requestTries = 4 * time.Second, 4
-	pollPause                    = 100 * time.Millisecond
+	// nodeTries is how often a node sends an unanswered request about its mirror.
+	nodeTries = 4
+	pollPause = 100 * time.Millisecond
 
-	codeClusterUnavailable jetstream.ErrorCode = 10008
-	codeConsumerLimit      jetstream.ErrorCode = 10026
+	codeConsumerLimit jetstream.ErrorCode = 10026
 )
 
-// request sends an idempotent request to the JetStream API. body and out may be nil. A refusal is a *jetstream.APIError.
-func (b *Bucket) request(ctx context.Context, subject string, body, out any) (err error) {
-	m := &nats.Msg{Subject: jsapi.Prefix(b.js) + subject}
-	if body != nil {
-		if m.Data, err = json.Marshal(body); err != nil {
-			return err
-		}
-	}
-	for try := 1; ; try++ {
-		err = b.exchange(ctx, m, out)
-		passing := errors.Is(err, context.DeadlineExceeded) || hasCode(err, codeClusterUnavailable)
-		if !passing || try == requestTries || backoff.Sleep(ctx, time.Duration(try)*time.Second) != nil {
-			return err
-		}
-	}
+// api returns the client for the bucket's own stream. Its changes are idempotent: it creates, updates and deletes that.
+func (b *Bucket) api() jsapi.Client {
+	return jsapi.Client{JS: b.js, Send: natsperm.Request, Tries: b.tries, RepeatsChanges: true}
 }
 
-func (b *Bucket) exchange(ctx context.Context, m *nats.Msg, out any) error {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	reply, err := natsperm.Request(ctx, b.js.Conn(), m)
-	if err != nil {
-		return err
-	}
-	var refusal struct{ Error *jetstream.APIError }
-	switch err := json.Unmarshal(reply.Data, &refusal); {
-	case err != nil:
-		return fmt.Errorf("parse the answer to %s: %w", m.Subject, err)
-	case refusal.Error != nil:
-		return refusal.Error
-	case out == nil:
-		return nil
-	}
-	return json.Unmarshal(reply.Data, out)
+// request sends an idempotent request with jsapi.Client.Request.
+func (b *Bucket) request(ctx context.Context, subject string, body, out any) error {
+	return b.api().Request(ctx, subject, body, out)
 }
 
 func hasCode(err error, code jetstream.ErrorCode) bool {

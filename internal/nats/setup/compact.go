@@ -106,14 +106,18 @@ func (b *Bucket) PlanCompaction(ctx context.Context, o CompactOptions) (*Compact
 		progress: o.Progress,
 		cutoff:   info.TimeStamp.Add(-o.OlderThan).UnixNano(),
 	}
-	if err := c.count(ctx); err != nil {
+	if err := c.repeat(ctx, c.count); err != nil {
 		return nil, b.advised(fmt.Errorf("count the delete markers of %v: %w", b, err))
 	}
 	return c, nil
 }
 
-// count lists the bucket as far as it reached when the plan began.
+// count lists the bucket as far as it reached when the plan began. Each call counts from zero.
 func (c *Compaction) count(ctx context.Context) error {
+	c.Report.Markers = 0
+	c.Report.NewerMarkers = 0
+	c.upTo = 0
+
 	for k, err := range c.bound.LastVersions(ctx, kv.AllKeys()) {
 		switch {
 		case err != nil:

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/typedfold/fold/internal/fold/trim"
+	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
@@ -35,9 +36,17 @@ func (c *Compaction) Do(ctx context.Context) error {
 		return nil
 	}
 
+	if err := c.repeat(ctx, c.pass); err != nil {
+		return c.stopped(ctx, err)
+	}
+	return nil
+}
+
+// repeat calls pass until it succeeds, its error is final, or it has failed passTries times without removing a marker.
+func (c *Compaction) repeat(ctx context.Context, pass func(context.Context) error) error {
 	for failures := 0; ; {
 		before := c.Report.Removed
-		err := c.pass(ctx)
+		err := pass(ctx)
 		if err == nil {
 			return nil
 		}
@@ -48,7 +57,7 @@ func (c *Compaction) Do(ctx context.Context) error {
 		failures++
 
 		if isFinal(err) || failures == passTries || backoff.Sleep(ctx, time.Duration(failures)*time.Second) != nil {
-			return c.stopped(ctx, err)
+			return err
 		}
 	}
 }
@@ -65,7 +74,7 @@ func isFinal(err error) bool {
 // stopped returns the error of a compaction that err has ended.
 func (c *Compaction) stopped(ctx context.Context, err error) error {
 	if !c.recorded && c.Report.Removed > 0 && !isFinal(err) {
-		last, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestTimeout)
+		last, cancel := context.WithTimeout(context.WithoutCancel(ctx), jsapi.RequestTimeout)
 		defer cancel()
 
 		_ = c.record(last) // without it, routine audits find the deletes

@@ -109,7 +109,7 @@ func (b *Bucket) clusterVersions(ctx context.Context) (versions []string) {
 			found <- version
 		}()
 	}
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	ctx, cancel := context.WithTimeout(ctx, jsapi.RequestTimeout)
 	defer cancel()
 	for range pool {
 		select {

@@ -7,9 +7,11 @@ import (
 	"iter"
 	"time"
 
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/fold/trim"
+	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -173,7 +175,11 @@ func (b *Bucket) markerFindings(ctx context.Context, bound *natskv.Bucket, info 
 
 	found, exact, err := takeCensus(sampling, bound.VersionsAfter, info)
 	if err != nil {
-		return []Finding{b.finding(Note, markersTopic, b.advice(err), "was not checked for delete markers: %v", err)}
+		hint := b.advice(err)
+		if errors.Is(err, nats.ErrPermissionViolation) {
+			hint = b.roleAdvice(natsperm.Reader)
+		}
+		return []Finding{b.finding(Note, markersTopic, hint, "was not checked for delete markers: %v", err)}
 	}
 	if found.markers == 0 {
 		return nil

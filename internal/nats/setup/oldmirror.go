@@ -88,18 +88,28 @@ func (b *Bucket) admitMirror(ctx context.Context, origin *Bucket, theirs *jetstr
 // skippedWrite describes the first stored write of b whose condition would fail in a new mirror, or returns "".
 func (b *Bucket) skippedWrite(ctx context.Context, info *jetstream.StreamInfo) (string, error) {
 	const fetchSize = 1000
-	c, err := b.js.CreateConsumer(ctx, b.stream, jetstream.ConsumerConfig{
-		AckPolicy: jetstream.AckNonePolicy, HeadersOnly: true,
-		Replicas: 1, MemoryStorage: true, InactiveThreshold: 30 * time.Second,
+	var c jetstream.Consumer
+	err := b.api().Retry(ctx, func(ctx context.Context) (err error) { // a consumer whose answer was lost expires
+		c, err = b.js.CreateConsumer(ctx, b.stream, jetstream.ConsumerConfig{
+			AckPolicy: jetstream.AckNonePolicy, HeadersOnly: true,
+			Replicas: 1, MemoryStorage: true, InactiveThreshold: 30 * time.Second,
+		})
+		return err
 	})
 	if err != nil {
 		return "", err
 	}
 	state := c.CachedInfo()
-	defer func(name string) { _ = b.js.DeleteConsumer(ctx, b.stream, name) }(state.Name) // or it expires
+	defer func(name string) {
+		ctx, cancel := context.WithTimeout(ctx, jsapi.RequestTimeout)
+		defer cancel()
+
+		_ = b.js.DeleteConsumer(ctx, b.stream, name) // or it expires
+	}(state.Name)
+
 	copied := map[string]uint64{}
 	for state.NumPending > 0 && state.Delivered.Stream < info.State.LastSeq {
-		batch, err := c.Fetch(int(min(state.NumPending, fetchSize)), jetstream.FetchMaxWait(requestTimeout))
+		batch, err := c.Fetch(int(min(state.NumPending, fetchSize)), jetstream.FetchMaxWait(jsapi.RequestTimeout))
 		if err != nil {
 			return "", err
 		}
@@ -119,7 +129,12 @@ func (b *Bucket) skippedWrite(ctx context.Context, info *jetstream.StreamInfo) (
 		if err := batch.Error(); err != nil {
 			return "", err
 		}
-		if state, err = c.Info(ctx); err != nil {
+
+		err = b.api().Retry(ctx, func(ctx context.Context) (err error) {
+			state, err = c.Info(ctx)
+			return err
+		})
+		if err != nil {
 			return "", err
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/fold/failure"
+	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/internal/sys/statuspage"
 )
 
@@ -131,8 +132,7 @@ func (b *Bucket) unchecked(subject, topic string, err error) Finding {
 func (b *Bucket) advice(err error) string {
 	switch {
 	case errors.Is(err, nats.ErrPermissionViolation):
-		return "use a NATS user with the permissions that this prints: fold permissions --role owner --bucket " +
-			b.nameAndFlags()
+		return b.roleAdvice(natsperm.Owner)
 	case hasCode(err, codeNoFileRoom), hasCode(err, codeNoMemoryRoom):
 		return "give a smaller --max-bytes, or make room in the account and on its servers; each replica may count"
 	case hasCode(err, codeNoPeers), hasCode(err, codeNotClustered):
@@ -141,6 +141,12 @@ func (b *Bucket) advice(err error) string {
 		return "give a size limit, such as --max-bytes 10MB"
 	}
 	return failure.Hint(err)
+}
+
+// roleAdvice returns the hint for a user who lacks the permissions of a role.
+func (b *Bucket) roleAdvice(role natsperm.Role) string {
+	const format = "use a NATS user with the permissions that this prints: fold permissions --role %s --bucket %s"
+	return fmt.Sprintf(format, role, b.nameAndFlags())
 }
 
 const (

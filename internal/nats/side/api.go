@@ -9,55 +9,14 @@ import (
 	"maps"
 	"time"
 
-	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/sys/backoff"
 )
 
-const (
-	// requestTimeout bounds one request. A cluster does not answer for a stream that is electing its leader.
-	requestTimeout = 5 * time.Second
-	// settleTimeout bounds the wait until the servers of a cluster show a change, and settlePause is the first pause in it.
-	settleTimeout, settlePause = 10 * time.Second, 20 * time.Millisecond
-)
-
-// request sends body as JSON to a subject of the JetStream API, and decodes the reply into out. Both may be nil. A refusal
-// is a *jetstream.APIError.
-func (s *Set) request(ctx context.Context, subject string, body, out any) (err error) {
-	m := &nats.Msg{Subject: s.prefix + subject}
-	if body != nil {
-		if m.Data, err = json.Marshal(body); err != nil {
-			return err
-		}
-	}
-	return s.exchange(ctx, m, out)
-}
-
-var errUnparsable = errors.New("the answer can't be parsed")
-
-func (s *Set) exchange(ctx context.Context, m *nats.Msg, out any) error {
-	if !s.nc.IsConnected() { // a buffered request could reach a server that has lost the data bucket since
-		return nats.ErrDisconnected
-	}
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	reply, err := s.send(ctx, s.nc, m)
-	if err != nil {
-		return err
-	}
-	var refusal struct{ Error *jetstream.APIError }
-	if err := json.Unmarshal(reply.Data, &refusal); err != nil {
-		return fmt.Errorf("%w: %w", errUnparsable, err)
-	}
-	switch {
-	case refusal.Error != nil:
-		return refusal.Error
-	case out == nil:
-		return nil
-	}
-	return json.Unmarshal(reply.Data, out)
-}
+// settleTimeout bounds the wait until the servers of a cluster show a change, and settlePause is the first pause in it.
+const settleTimeout, settlePause = 10 * time.Second, 20 * time.Millisecond
 
 func hasCode(err error, code jetstream.ErrorCode) bool {
 	api, ok := errors.AsType[*jetstream.APIError](err)
@@ -67,7 +26,7 @@ func hasCode(err error, code jetstream.ErrorCode) bool {
 // info returns nil and no error if the stream does not exist.
 func (s *Set) info(ctx context.Context, stream string, body any) (*jetstream.StreamInfo, error) {
 	var info jetstream.StreamInfo
-	switch err := s.request(ctx, "STREAM.INFO."+stream, body, &info); {
+	switch err := s.api.Request(ctx, "STREAM.INFO."+stream, body, &info); {
 	case hasCode(err, jetstream.JSErrCodeStreamNotFound):
 		return nil, nil
 	case err != nil:
@@ -96,7 +55,7 @@ type message struct {
 // message returns the zero value if the stream has no such message.
 func (s *Set) message(ctx context.Context, stream string, which map[string]any) (message, error) {
 	var reply struct{ Message message }
-	err := s.request(ctx, "STREAM.MSG.GET."+stream, which, &reply)
+	err := s.api.Request(ctx, "STREAM.MSG.GET."+stream, which, &reply)
 	if err != nil && !hasCode(err, jetstream.JSErrCodeMessageNotFound) {
 		return message{}, fmt.Errorf("read stream %s: %w", stream, err)
 	}
@@ -106,7 +65,7 @@ func (s *Set) message(ctx context.Context, stream string, which map[string]any) 
 // The codes with which a server refuses an update while an earlier one is being carried out.
 const codeMoving, codeReconfiguring jetstream.ErrorCode = 10124, 10226
 
-// API sends requests to the JetStream API as Set.request does, and tells the code of a refusal.
+// API sends requests to the JetStream API as jsapi.Client does, and tells the code of a refusal.
 type API struct {
 	Request func(ctx context.Context, subject string, body, out any) error
 	HasCode func(error, jetstream.ErrorCode) bool
@@ -154,9 +113,9 @@ func (api API) UpdateStream(ctx context.Context, stream string, changes map[stri
 
 // update is UpdateStream with a time limit.
 func (s *Set) update(ctx context.Context, stream string, changes map[string]any) error {
-	ctx, cancel := context.WithTimeout(ctx, settleTimeout+requestTimeout)
+	ctx, cancel := context.WithTimeout(ctx, settleTimeout+jsapi.RequestTimeout)
 	defer cancel()
-	return API{s.request, hasCode}.UpdateStream(ctx, stream, changes)
+	return API{s.api.Request, hasCode}.UpdateStream(ctx, stream, changes)
 }
 
 // await reads a stream's information until done accepts it, for at most the given time. It reports whether done did.

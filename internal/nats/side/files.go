@@ -26,7 +26,7 @@ func (s *Set) budget(ctx context.Context, data, files *jetstream.StreamInfo) (b 
 		return b, false, nil
 	}
 	var account jetstream.AccountInfo
-	switch err := s.request(ctx, "INFO", nil, &account); {
+	switch err := s.api.Request(ctx, "INFO", nil, &account); {
 	case errors.Is(err, nats.ErrPermissionViolation):
 		s.accountDenied.Store(new(time.Now()))
 		return b, false, nil
@@ -222,5 +222,6 @@ func (s *Set) resize(k Kind, size int64) string {
 
 // Purge removes a key of a side bucket, and leaves no marker.
 func (s *Set) Purge(ctx context.Context, k Kind, key string) error {
-	return s.request(ctx, "STREAM.PURGE."+s.stream(k), jetstream.StreamPurgeRequest{Subject: "$KV." + s.bucket(k) + "." + key}, nil)
+	purge := jetstream.StreamPurgeRequest{Subject: "$KV." + s.bucket(k) + "." + key}
+	return s.api.Request(ctx, "STREAM.PURGE."+s.stream(k), purge, nil)
 }

@@ -141,7 +141,7 @@ func (s *Set) putIfAbsent(ctx context.Context, m message) error {
 	if s.prefix != jetstream.DefaultAPIPrefix {
 		put.Subject = s.prefix + put.Subject
 	}
-	err := s.exchange(ctx, put, nil)
+	err := s.api.Exchange(ctx, put, nil)
 	if err != nil && !hasCode(err, jetstream.JSErrCodeStreamWrongLastSequence) && !hasCode(err, codeWriteInFlight) {
 		return fmt.Errorf("copy %s: %w", m.Subject, err)
 	}

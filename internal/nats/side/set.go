@@ -13,13 +13,9 @@ import (
 	"github.com/typedfold/fold/internal/nats/jsapi"
 )
 
-// Send sends a request and returns its reply. It is natsperm.Request, whose package imports this one.
-type Send func(context.Context, *nats.Conn, *nats.Msg) (*nats.Msg, error)
-
 // Set is the side buckets of one data bucket. It is safe for concurrent use.
 type Set struct {
-	nc     *nats.Conn
-	send   Send
+	api    jsapi.Client
 	prefix string // of the JetStream API
 	data   string
 	store  string // replaces the name of Manifests and Files, unless it is ""
@@ -29,9 +25,28 @@ type Set struct {
 	accountDenied *atomic.Pointer[time.Time]
 }
 
-// Of returns the side buckets of a data bucket, without contacting the server.
-func Of(js jetstream.JetStream, data string, send Send) *Set {
-	return &Set{nc: js.Conn(), send: send, prefix: jsapi.Prefix(js), data: data, accountDenied: new(atomic.Pointer[time.Time])}
+// Of returns the side buckets of a data bucket, without contacting the server. The set sends each request once.
+func Of(js jetstream.JetStream, data string, send jsapi.Send) *Set {
+	ifConnected := func(ctx context.Context, nc *nats.Conn, m *nats.Msg) (*nats.Msg, error) {
+		if !nc.IsConnected() { // a buffered request could reach a server that has lost the data bucket since
+			return nil, nats.ErrDisconnected
+		}
+		return send(ctx, nc, m)
+	}
+
+	return &Set{
+		api:           jsapi.Client{JS: js, Send: ifConnected},
+		prefix:        jsapi.Prefix(js),
+		data:          data,
+		accountDenied: new(atomic.Pointer[time.Time]),
+	}
+}
+
+// WithTries returns a set that sends an unanswered read up to n times.
+func (s *Set) WithTries(n int) *Set {
+	other := *s
+	other.api.Tries = n
+	return &other
 }
 
 // WithStore returns a set whose Manifests and Files have another name.
@@ -98,8 +113,9 @@ const createWait = 2 * time.Second
 // create relies on a lookup afterwards rather than on the answer: another node may have been first, and some providers
 // answer late or in another format.
 func (s *Set) create(ctx context.Context, k Kind, c *jetstream.StreamConfig) (Found, error) {
-	refused := s.request(ctx, "STREAM.CREATE."+c.Name, c, nil)
-	if refused == nil || errors.Is(refused, errUnparsable) || hasCode(refused, jetstream.JSErrCodeStreamNameInUse) {
+	refused := s.api.Request(ctx, "STREAM.CREATE."+c.Name, c, nil)
+	mayExist := errors.Is(refused, jsapi.ErrUnparsable) || hasCode(refused, jetstream.JSErrCodeStreamNameInUse)
+	if refused == nil || mayExist {
 		s.await(ctx, c.Name, createWait, replicated)
 	}
 	found, err := s.Find(ctx, k)
@@ -131,7 +147,7 @@ func (s *Set) prove(ctx context.Context, k Kind) (Found, error) {
 }
 
 func (s *Set) delete(ctx context.Context, stream string) error {
-	err := s.request(ctx, "STREAM.DELETE."+stream, nil, nil)
+	err := s.api.Request(ctx, "STREAM.DELETE."+stream, nil, nil)
 	if err != nil && !hasCode(err, jetstream.JSErrCodeStreamNotFound) {
 		return fmt.Errorf("delete stream %s: %w", stream, err)
 	}

@@ -24,6 +24,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/runtime/artifact/objects"
@@ -246,7 +247,7 @@ func Create(ctx context.Context, js jetstream.JetStream, name, like string) erro
 	if err != nil {
 		return err
 	}
-	set := side.Of(js, like, natsperm.Request).WithStore(name)
+	set := side.Of(js, like, natsperm.Request).WithStore(name).WithTries(jsapi.CommandTries)
 	stream := s.keys
 	if _, err = set.Ensure(ctx, side.Manifests); err == nil {
 		stream = s.blobs

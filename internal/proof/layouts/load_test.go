@@ -27,6 +27,8 @@ const (
 	pause = 250 * time.Millisecond
 	// repeats is how often a round calls its verb. All its messages must fit in a key's history.
 	repeats = 20
+	// arrivalGap is the time between two calls that don't wait for each other.
+	arrivalGap = 10 * time.Millisecond
 )
 
 // load is a steady flow of writes, with their outcomes.
@@ -37,6 +39,12 @@ type load struct {
 	calls    atomic.Int64
 	stopping atomic.Bool
 	hurrying atomic.Bool
+
+	// arriveAt, if not nil, is a node of the first client at which calls also arrive at a steady rate, as at a service.
+	// Each has a writer in arrivals.
+	arriveAt          *edgeDB
+	arrivals          []*writer
+	arrived, answered atomic.Int64
 
 	mu     sync.Mutex
 	byVerb map[string]map[string]counts // and by client, during the current event
@@ -103,8 +111,45 @@ func (l *load) during(e event) {
 			}
 		})
 	}
+	if l.arriveAt != nil {
+		wg.Go(func() { l.arrive(&wg) })
+	}
 	l.awaitCalls()
 	e.run(l)
+}
+
+// arrive starts a Create or a Mutate of a new row at each tick, however many are waiting.
+func (l *load) arrive(calls *sync.WaitGroup) {
+	// Real time: it only paces the load.
+	ticks := time.NewTicker(arrivalGap)
+	defer ticks.Stop()
+
+	for ; !l.stopping.Load(); <-ticks.C {
+		n, ctx := l.arrived.Add(1), l.t.Context()
+		w := &writer{
+			load: l, client: l.clients[0], bucket: edge, routes: l.arriveAt.Tables.Route.RouteWriter,
+			host: fmt.Sprint("arrival", n), byHost: map[string]counts{},
+		}
+		l.arrivals = append(l.arrivals, w)
+
+		calls.Go(func() {
+			defer l.answered.Add(1)
+			if n%2 == 0 {
+				w.create(ctx, "Create, arriving")
+				return
+			}
+			w.call("Mutate, arriving", func() (lbv1fold.RouteRev, error) {
+				return w.routes.Mutate(ctx, key(w.host), setBackend(w.host, "new"))
+			})
+		})
+	}
+}
+
+// awaitBacklog waits until as many calls have returned as have arrived by now, and then for a few more.
+func (l *load) awaitBacklog() {
+	want := l.arrived.Load()
+	testkit.Eventually(l.t, "the backlog drains", func() bool { return l.answered.Load() >= want })
+	l.awaitCalls()
 }
 
 // awaitCalls waits until the writers have made a few more calls each, on average.
@@ -241,7 +286,7 @@ func (l *load) checkStoredOnce(bucket string) {
 		}
 		return err
 	})
-	for _, w := range l.writers {
+	for _, w := range slices.Concat(l.writers, l.arrivals) {
 		if w.bucket != bucket {
 			continue
 		}

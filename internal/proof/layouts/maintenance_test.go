@@ -19,7 +19,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
-var allEvents = flag.Bool("all-events", false, "put TestMaintenance through all events, not just one step-down")
+var allEvents = flag.Bool("all-events", false, "put TestMaintenance through all events, not just the short ones")
 
 // fenced is a bucket that has the tables of edge, and a fence with this token.
 const fenced, token = "fenced", "writer"
@@ -32,12 +32,20 @@ type event struct {
 
 func TestMaintenance(t *testing.T) {
 	testkit.Long(t)
+	command := buildCommand(t)
+	t.Run("hub", func(t *testing.T) { maintainHub(t, command) })
+	t.Run("single", func(t *testing.T) { maintainOneServer(t, command) })
+}
+
+// history makes a bucket keep a second copy of a write.
+var history = []string{"--history", "64"}
+
+func maintainHub(t *testing.T, command string) {
 	events := []event{{"a step-down", stepDowns(1)}}
 	if *allEvents {
 		events = []event{{"five step-downs", stepDowns(5)}, {"a rolling restart", restartEach}, {"a kill", killLeader}}
 	}
-	history := []string{"--history", "64"} // so that a second copy of a write would stay
-	w := newWorld(t, layout{start: replicatedHub, flags: history, only: writeSteps}, buildCommand(t))
+	w := newWorld(t, layout{start: replicatedHub, flags: history, only: writeSteps}, command)
 	w.mirrored = false // a mirror refuses fenced writes
 	w.createBucket(fenced, history...)
 
@@ -57,6 +65,51 @@ func TestMaintenance(t *testing.T) {
 	l.checkStoredOnce(fenced)
 }
 
+// maintainOneServer restarts a server behind a relay, which accepts and closes connections meanwhile, as a load
+// balancer does.
+func maintainOneServer(t *testing.T, command string) {
+	events := []event{{"a restart", outage(100, (*natstest.Process).Stop)}}
+	if *allEvents {
+		events = []event{
+			{"five resets", resets(5)},
+			{"a restart", outage(600, (*natstest.Process).Stop)},
+			{"a kill", outage(600, (*natstest.Process).Kill)},
+		}
+	}
+	w := newWorld(t, layout{start: oneServer, flags: history, only: writeSteps}, command)
+	w.createBucket(fenced, history...)
+
+	l := &load{run: w.newRun(t, step{}, testkit.Patience)}
+	defer func() { testkit.Must(t, l.close()) }()
+	l.arriveAt = l.addClient("relay", w.url())
+	for _, e := range events {
+		l.during(e)
+		l.report(e)
+	}
+	l.checkStoredOnce(edge)
+	l.checkStoredOnce(fenced)
+}
+
+func resets(n int) func(*load) {
+	return func(l *load) {
+		for range n {
+			l.midCall(func() { l.relay.Set(natstest.Carrying) })
+			l.awaitBacklog()
+		}
+	}
+}
+
+// outage stops the only server, and starts it once so many more calls have arrived.
+func outage(calls int64, stop func(*natstest.Process)) func(*load) {
+	return func(l *load) {
+		l.midCall(func() { stop(l.entry) })
+		want := l.arrived.Load() + calls
+		testkit.Eventually(l.t, "calls arrive", func() bool { return l.arrived.Load() >= want })
+		testkit.Must(l.t, l.entry.Restart(l.version))
+		l.awaitBacklog()
+	}
+}
+
 // replicatedHub is a hub of three servers that has two accounts, and a site that may connect to any of the three.
 func replicatedHub(w *world) {
 	etc, users := certificates(w.t), accounts()+"no_auth_user: data\nlame_duck_grace_period: 1s"
@@ -72,8 +125,9 @@ func replicatedHub(w *world) {
 	w.startLeaf(w.deployed("leaf.conf", etc, "", "url: $HUB_URL", "urls: ["+strings.Join(urls, ", ")+"]"))
 }
 
-// addClient opens a node for each bucket, and gives it a writer for each kind of round that it supports.
-func (l *load) addClient(name, url string, opts ...fold.Option) {
+// addClient opens a node for each bucket, and gives it a writer for each kind of round that it supports. It
+// returns the node of edge.
+func (l *load) addClient(name, url string, opts ...fold.Option) *edgeDB {
 	nc, err := fold.Connect(l.t.Context(), url, nats.Timeout(testkit.Patience))
 	testkit.Must(l.t, err)
 	l.t.Cleanup(nc.Close)
@@ -87,12 +141,16 @@ func (l *load) addClient(name, url string, opts ...fold.Option) {
 	l.clients = append(l.clients, name)
 	rounds := []round{puts, creates, updates, mutations, deletes}
 	if name != "mirror" {
-		rounds = append(rounds, batches)
+		if l.replicas() > 1 { // one replica leaves a batch without a reply unknown
+			rounds = append(rounds, batches)
+		}
 		db := openBucket(fenced)
 		testkit.Must(l.t, l.once("fence", func() error { return errOf(db.Fence(l.ctx, token)) }))
 		l.addWriters(name, fenced, db, rounds, fold.WithFencingToken(token))
 	}
-	l.addWriters(name, edge, openBucket(edge), rounds)
+	db := openBucket(edge)
+	l.addWriters(name, edge, db, rounds)
+	return db
 }
 
 func stepDowns(n int) func(*load) {

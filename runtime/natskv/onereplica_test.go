@@ -223,6 +223,13 @@ func TestAReadWaitsForTheJetStreamOfItsServer(t *testing.T) {
 		wantErr(t, err, nil)
 		time.Sleep(5 * time.Second) // virtual time: the cleanup needs the new proxy
 	})
+
+	onOneReplica(t, "offline in a cluster", 1, func(t *testing.T, s *split, _ kv.Version) {
+		offline := answer{subject: "MSG.GET", reply: `{"error":{"code":500,"err_code":10118}}`}
+		s.proxy.then(offline, offline)
+		_, err := s.writer.Entry(testkit.Context(t), "k")
+		wantErr(t, err, nil)
+	})
 }
 
 func TestAWriteWaitsBehindAProxy(t *testing.T) {

@@ -9,6 +9,12 @@ import (
 // A session with a TTL of 10 s is live for 9 s from a heartbeat, which may be 3 s old when NATS stops. So after a
 // restart of 5 s, a second is left.
 func TestReconnectsAreSoonEnoughForASessionAndFewEnoughForAFleet(t *testing.T) {
+	for i := 0; i < 100 && !t.Failed(); i++ {
+		checkReconnects(t)
+	}
+}
+
+func checkReconnects(t *testing.T) {
 	var outage time.Duration
 	attempts := 0
 	for _, limit := range []struct {

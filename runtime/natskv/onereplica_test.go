@@ -274,7 +274,9 @@ func TestAWriteThatWaitsNamesARefusedLogin(t *testing.T) {
 	testkit.Must(t, server.DropClients())
 	testkit.Eventually(t, "the login is refused", func() bool { return natsdial.LoginRefused(r.nc) })
 
+	// Real time: the login stays refused, so the error is the same whenever the deadline comes.
 	_, read := r.bucket.Entry(testkit.Within(t, 500*time.Millisecond), "k")
+	// Real time: as for the read.
 	_, write := r.bucket.Create(testkit.Within(t, 100*time.Millisecond), "k", nil, kv.PutOptions{})
 	for _, err := range []error{read, write} {
 		namesLogin := strings.Contains(strings.ToLower(fmt.Sprint(err)), "authorization violation")

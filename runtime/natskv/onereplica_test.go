@@ -226,9 +226,15 @@ func TestAReadWaitsForTheJetStreamOfItsServer(t *testing.T) {
 
 	onOneReplica(t, "offline in a cluster", 1, func(t *testing.T, s *split, _ kv.Version) {
 		offline := answer{subject: "MSG.GET", reply: `{"error":{"code":500,"err_code":10118}}`}
-		s.proxy.then(offline, offline)
+		var shared atomic.Int64
+		info := answer{subject: "STREAM.INFO", reply: offline.reply, before: func() { shared.Add(1) }}
+		s.proxy.then(offline, info, info, info)
+
 		_, err := s.writer.Entry(testkit.Context(t), "k")
 		wantErr(t, err, nil)
+		if got := shared.Load(); got != 3 {
+			t.Errorf("the read waited for %d reads of the settings, which a backlog shares; want 3", got)
+		}
 	})
 }
 
@@ -236,12 +242,13 @@ func TestAWriteWaitsBehindAProxy(t *testing.T) {
 	t.Parallel()
 	relay := natstest.NewRelay(t, natstest.New(t).Addr())
 	r := rigOn(t, natskv.ConnectOptions{URL: relay.URL()}, natskv.BucketConfig{Timeout: testkit.Patience})
+	testkit.Value(r.bucket.Put(testkit.Context(t), "old", nil, kv.PutOptions{}))
 	relay.Set(natstest.Refusing)
 	testkit.Eventually(t, "the client reconnects", r.nc.IsReconnecting)
 
 	ctx, results := testkit.Context(t), make(chan error, 2)
 	go func() { // as Mutate and the fence begin
-		_, err := r.bucket.Entry(ctx, "k")
+		_, err := r.bucket.Entry(ctx, "old")
 		results <- err
 	}()
 	go func() {
@@ -275,9 +282,9 @@ func TestAWriteThatWaitsNamesARefusedLogin(t *testing.T) {
 	testkit.Eventually(t, "the login is refused", func() bool { return natsdial.LoginRefused(r.nc) })
 
 	// Real time: the login stays refused, so the error is the same whenever the deadline comes.
-	_, read := r.bucket.Entry(testkit.Within(t, 500*time.Millisecond), "k")
+	_, read := r.bucket.Entry(testkit.Within(t, time.Second), "k")
 	// Real time: as for the read.
-	_, write := r.bucket.Create(testkit.Within(t, 100*time.Millisecond), "k", nil, kv.PutOptions{})
+	_, write := r.bucket.Create(testkit.Within(t, time.Second), "k", nil, kv.PutOptions{})
 	for _, err := range []error{read, write} {
 		namesLogin := strings.Contains(strings.ToLower(fmt.Sprint(err)), "authorization violation")
 		if !namesLogin || !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, kv.ErrOutcomeUnknown) {

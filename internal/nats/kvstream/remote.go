@@ -173,6 +173,9 @@ func (st *Stream) ReadMessage(
 ) (msg jsclient.StoredMsg, found bool, err error) {
 	err = st.readThroughRestart(ctx, func(ctx context.Context) (err error) {
 		msg, found, err = st.Read(ctx, req)
+		if st.isRestarting(err) {
+			_, _ = st.ReadSettings(ctx) // a backlog shares this wait for the server; the next read reports its failure
+		}
 		return err
 	})
 	if err != nil {

@@ -66,7 +66,7 @@ const (
 	codeConsumerLimit jetstream.ErrorCode = 10026
 )
 
-// api returns the client for the bucket's own stream. Its changes are idempotent: it creates, updates and deletes that.
+// api returns the client for the bucket's own stream. It repeats a create or an update, which is idempotent.
 func (b *Bucket) api() jsapi.Client {
 	return jsapi.Client{JS: b.js, Send: natsperm.Request, Tries: b.tries, RepeatsChanges: true}
 }

@@ -94,7 +94,9 @@ func (p *Removal) delete(ctx context.Context, stream string) (err error) {
 	if k, isSide := p.kinds[stream]; isSide {
 		err = p.bucket.sides().Remove(ctx, k)
 	} else {
-		err = p.bucket.request(ctx, "STREAM.DELETE."+stream, nil, nil)
+		api := p.bucket.api()
+		api.RepeatsChanges = false // a node may have created the bucket again
+		err = api.Request(ctx, "STREAM.DELETE."+stream, nil, nil)
 	}
 	if errors.Is(err, side.ErrMissing) || hasCode(err, jetstream.JSErrCodeStreamNotFound) {
 		return nil

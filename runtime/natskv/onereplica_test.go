@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/nats/natsdial"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
@@ -246,7 +247,11 @@ func TestAWriteWaitsBehindAProxy(t *testing.T) {
 	relay.Set(natstest.Refusing)
 	testkit.Eventually(t, "the client reconnects", r.nc.IsReconnecting)
 
-	ctx, results := testkit.Context(t), make(chan error, 2)
+	ctx, results := testkit.Context(t), make(chan error, 3)
+	go func() { // as fold apply does after its question
+		_, err := r.bucket.Info(bucket.ShortLived(ctx))
+		results <- err
+	}()
 	go func() { // as Mutate and the fence begin
 		_, err := r.bucket.Entry(ctx, "old")
 		results <- err

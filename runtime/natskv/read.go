@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -106,8 +107,17 @@ func (b *Bucket) Info(ctx context.Context) (kv.LogInfo, error) {
 	if err != nil {
 		return kv.LogInfo{}, err
 	}
-	if info == nil {
+
+	read := func(ctx context.Context) (err error) {
 		info, err = b.stream.InfoWithReserved(ctx)
+		return err
+	}
+	switch {
+	case info != nil:
+	case bucket.IsShortLived(ctx): // a node has its own retries, and must learn of an outage
+		err = b.stream.ReadThroughRestart(ctx, read)
+	default:
+		err = read(ctx)
 	}
 	if err != nil {
 		return kv.LogInfo{}, fmt.Errorf("log info: %w", jsclient.AsBucketError(b.name, err))

@@ -35,9 +35,9 @@ var (
 // codeStreamOffline is a cluster's answer while the server of a stream's only replica is down.
 const codeStreamOffline = 10118
 
-// readThroughRestart calls read again while it fails because the connection is down or the bucket's server restarts.
+// ReadThroughRestart calls read again while it fails because the connection is down or the bucket's server restarts.
 // All calls share one deadline.
-func (st *Stream) readThroughRestart(ctx context.Context, read func(context.Context) error) error {
+func (st *Stream) ReadThroughRestart(ctx context.Context, read func(context.Context) error) error {
 	ctx, cancel := st.Deadline(ctx)
 	defer cancel()
 

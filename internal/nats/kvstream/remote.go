@@ -171,7 +171,7 @@ func (st *Stream) IsSmall(bytes uint64) bool {
 func (st *Stream) ReadMessage(
 	ctx context.Context, req jsclient.MsgGetRequest,
 ) (msg jsclient.StoredMsg, found bool, err error) {
-	err = st.readThroughRestart(ctx, func(ctx context.Context) (err error) {
+	err = st.ReadThroughRestart(ctx, func(ctx context.Context) (err error) {
 		msg, found, err = st.Read(ctx, req)
 		if st.isRestarting(err) {
 			_, _ = st.ReadSettings(ctx) // a backlog shares this wait for the server; the next read reports its failure

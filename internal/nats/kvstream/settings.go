@@ -46,7 +46,7 @@ func (st *Stream) ReadSettings(ctx context.Context) (*jetstream.StreamInfo, erro
 
 func (st *Stream) readSettings(ctx context.Context) (*jetstream.StreamInfo, error) {
 	var info *jetstream.StreamInfo
-	err := st.readThroughRestart(ctx, func(ctx context.Context) (err error) {
+	err := st.ReadThroughRestart(ctx, func(ctx context.Context) (err error) {
 		info, err = st.API.StreamInfo(ctx, st.Name)
 		return err
 	})

@@ -104,7 +104,7 @@ func (p *program) compact(ctx context.Context, f *compactFlags, prog *progress) 
 			fmt.Fprintln(w, "Nothing was changed.")
 			if r.Markers == 0 && r.NewerMarkers > 0 {
 				fmt.Fprintf(w, "hint: if the bucket needs the room now, give a lower --older-than; "+
-					"fold bucket check %s suggests one\n", f.bucket)
+					"`fold bucket check %s` suggests one\n", f.bucket)
 			}
 			return
 		}

@@ -76,7 +76,7 @@ func (o *origin) roster() (*roster, error) {
 		return nil, err
 	}
 
-	set := side.Of(o.js, o.bucket, natsperm.Request).WithTries(o.tries)
+	set := side.Of(o.js, o.bucket, natsperm.Request).WithTries(o.tries, nil)
 	return &roster{Bucket: b, js: o.js, api: o.api(), set: set}, nil
 }
 

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -39,6 +40,9 @@ type Client struct {
 	// Tries is how often a read is sent while it gets no answer. Zero means once, which suits a node's background
 	// task, since that tries again at the pace of its fleet.
 	Tries int
+	// GaveUp, if not nil, is set once a read has used up its tries. Later reads are then sent once, so that a command
+	// waits only once for a cluster that is down.
+	GaveUp *atomic.Bool
 	// RepeatsChanges treats every request as a read. Set it only if all of them are idempotent.
 	RepeatsChanges bool
 }
@@ -99,8 +103,15 @@ func (c Client) Retry(ctx context.Context, read func(context.Context) error) err
 		err := read(attempt)
 		cancel()
 
+		if !isUnanswered(err) || c.JS.Conn().IsClosed() {
+			return err
+		}
+
 		isLast := try >= c.Tries || time.Since(began) >= patience
-		if isLast || !isUnanswered(err) || c.JS.Conn().IsClosed() {
+		if isLast && c.GaveUp != nil {
+			c.GaveUp.Store(true)
+		}
+		if isLast || (c.GaveUp != nil && c.GaveUp.Load()) {
 			return err
 		}
 		if backoff.Sleep(ctx, time.Duration(try)*time.Second) != nil {

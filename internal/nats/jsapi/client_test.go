@@ -3,6 +3,7 @@ package jsapi
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 
@@ -47,9 +48,16 @@ func TestClientRepeatsOnlyUnansweredReads(t *testing.T) {
 				return nil, c.failure
 			}
 
-			err := Client{JS: js, Send: send, Tries: c.tries}.Request(t.Context(), c.subject, nil, nil)
+			client := Client{JS: js, Send: send, Tries: c.tries, GaveUp: new(atomic.Bool)}
+			err := client.Request(t.Context(), c.subject, nil, nil)
 			if sent != c.want || !errors.Is(err, c.failure) {
 				t.Errorf("%s: got %d requests and %v, want %d and %v", name, sent, err, c.want, c.failure)
+			}
+
+			sent = 0
+			_ = client.Request(t.Context(), c.subject, nil, nil)
+			if sent != 1 {
+				t.Errorf("%s: got %d requests after the client gave up, want 1", name, sent)
 			}
 		})
 	}

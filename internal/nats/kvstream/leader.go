@@ -12,6 +12,7 @@ import (
 	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/nats/jsclient"
+	"github.com/typedfold/fold/internal/nats/natsdial"
 	"github.com/typedfold/fold/internal/sys/backoff"
 )
 
@@ -82,9 +83,15 @@ func (st *Stream) isRestarting(err error) bool {
 // An urgent request does not wait, since it can take a second connection.
 func (st *Stream) AwaitConnection(ctx context.Context) error {
 	for !st.API.IsUrgent(ctx) && st.API.Conn.IsReconnecting() {
-		if err := st.Connected(ctx); err != nil && ctx.Err() != nil {
-			return fmt.Errorf("%w: %w", err, ctx.Err())
+		if st.Connected(ctx) == nil || ctx.Err() == nil {
+			continue
 		}
+
+		err := fmt.Errorf("%w: %s: %w", ErrNotConnected, natsdial.WhyDown(st.API.Conn), ctx.Err())
+		if natsdial.LoginRefused(st.API.Conn) {
+			return loginError{err}
+		}
+		return err
 	}
 	return nil
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -23,22 +24,27 @@ import (
 type Bucket struct {
 	js           jetstream.JetStream
 	name, stream string
-	tries        int // of an unanswered request
+	// tries and gaveUp are as in jsapi.Client.
+	tries  int
+	gaveUp *atomic.Bool
 }
 
 // Of returns a bucket, without contacting the server.
 func Of(js jetstream.JetStream, name string) *Bucket {
-	return &Bucket{js: js, name: name, stream: "KV_" + name, tries: jsapi.CommandTries}
+	return &Bucket{js: js, name: name, stream: "KV_" + name, tries: jsapi.CommandTries, gaveUp: new(atomic.Bool)}
 }
 
 // OfNode is like Of, for the background tasks of a node, which give up sooner.
 func OfNode(js jetstream.JetStream, name string) *Bucket {
 	b := Of(js, name)
 	b.tries = nodeTries
+	b.gaveUp = nil
 	return b
 }
 
-func (b *Bucket) sides() *side.Set { return side.Of(b.js, b.name, natsperm.Request).WithTries(b.tries) }
+func (b *Bucket) sides() *side.Set {
+	return side.Of(b.js, b.name, natsperm.Request).WithTries(b.tries, b.gaveUp)
+}
 
 // domain returns the JetStream domain that the bucket's requests name, or "".
 func (b *Bucket) domain() string { return jsapi.Domain(jsapi.Prefix(b.js)) }
@@ -68,7 +74,7 @@ const (
 
 // api returns the client for the bucket's own stream. It repeats a create or an update, which is idempotent.
 func (b *Bucket) api() jsapi.Client {
-	return jsapi.Client{JS: b.js, Send: natsperm.Request, Tries: b.tries, RepeatsChanges: true}
+	return jsapi.Client{JS: b.js, Send: natsperm.Request, Tries: b.tries, GaveUp: b.gaveUp, RepeatsChanges: true}
 }
 
 // request sends an idempotent request with jsapi.Client.Request.

@@ -33,6 +33,7 @@ func (b *Bucket) origin(ctx context.Context, m *jetstream.StreamSource) (*Bucket
 // originOf returns the bucket that b copies by m, without a request.
 func (b *Bucket) originOf(m *jetstream.StreamSource) *Bucket {
 	origin := &Bucket{js: b.js, name: strings.TrimPrefix(m.Name, "KV_"), stream: m.Name, tries: b.tries}
+	origin.gaveUp = b.gaveUp
 	if prefix := apiOf(m); prefix != "" {
 		origin.js, _ = jetstream.NewWithAPIPrefix(b.js.Conn(), prefix) // it fails only for an empty prefix
 	}

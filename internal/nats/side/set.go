@@ -42,10 +42,11 @@ func Of(js jetstream.JetStream, data string, send jsapi.Send) *Set {
 	}
 }
 
-// WithTries returns a set that sends an unanswered read up to n times.
-func (s *Set) WithTries(n int) *Set {
+// WithTries returns a set that sends an unanswered read up to n times. gaveUp is as in jsapi.Client.
+func (s *Set) WithTries(n int, gaveUp *atomic.Bool) *Set {
 	other := *s
 	other.api.Tries = n
+	other.api.GaveUp = gaveUp
 	return &other
 }
 

@@ -53,15 +53,15 @@ func (s *story) expired(at, first uint64, when time.Time) bool {
 }
 
 // TestArtifactThatCameTooEarly: a visitor starts while disconnected, with a current artifact. By the time it connects, each write
-// after the artifact has been superseded. With no cursor or an old one, it stops and keeps its rows, and a restart with the next
-// artifact repairs it. A recent cursor needs no artifact.
+// after the artifact has been superseded. A young artifact is still usable, and a recent cursor needs none.
+// If both are old, the visitor stops and keeps its rows, and a restart with the next artifact repairs it.
 func TestArtifactThatCameTooEarly(t *testing.T) {
 	for _, c := range []struct {
 		name    string
 		away    time.Duration // 0 is a visitor that was never there
 		refused int
 	}{
-		{"no cursor", 0, 1},
+		{"no cursor", 0, 0},
 		{"an old cursor", maxAge * 3 / 4, 1},
 		{"a young cursor", maxAge / 4, 0},
 	} {

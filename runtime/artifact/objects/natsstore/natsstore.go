@@ -247,7 +247,7 @@ func Create(ctx context.Context, js jetstream.JetStream, name, like string) erro
 	if err != nil {
 		return err
 	}
-	set := side.Of(js, like, natsperm.Request).WithStore(name).WithTries(jsapi.CommandTries)
+	set := side.Of(js, like, natsperm.Request).WithStore(name).WithTries(jsapi.CommandTries, nil)
 	stream := s.keys
 	if _, err = set.Ensure(ctx, side.Manifests); err == nil {
 		stream = s.blobs

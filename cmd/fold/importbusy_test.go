@@ -20,10 +20,14 @@ func TestImportFromABusyBucket(t *testing.T) {
 		config natskv.BucketConfig
 		want   int
 	}{
-		"a max age":        {natskv.BucketConfig{MaxAge: time.Hour}, cli.ExitOK},
-		"TTLs and NoTTLs":  {natskv.BucketConfig{MaxAge: time.Hour, MessageTTL: natskv.Required, NoTTLs: true}, cli.ExitOK},
-		"TTLs":             {natskv.BucketConfig{MaxAge: time.Hour, MessageTTL: natskv.Required}, cli.ExitFailed},
-		"and a size limit": {natskv.BucketConfig{MaxAge: time.Hour, MaxBytes: 1 << 20, DiscardOld: true}, cli.ExitFailed},
+		"a max age": {natskv.BucketConfig{MaxAge: time.Hour}, cli.ExitOK},
+		"TTLs and NoTTLs": {
+			natskv.BucketConfig{MaxAge: time.Hour, MessageTTL: natskv.Required, NoTTLs: true}, cli.ExitOK,
+		},
+		"TTLs": {natskv.BucketConfig{MaxAge: time.Hour, MessageTTL: natskv.Required}, cli.ExitFailed},
+		"and a size limit": {
+			natskv.BucketConfig{MaxAge: time.Hour, MaxBytes: 1 << 20, DiscardOld: true}, cli.ExitFailed,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w, s := newWorld(t, c.config, natstest.Options{}), newShelf(t)

@@ -25,9 +25,9 @@ import (
 // If the fold went on at revision 13, it would keep row a and never get row b. A listing of the bucket can't help. It has
 // neither key, and does not show that row a was deleted while row b was only evicted.
 //
-// A restore takes an artifact that is ahead of the fold, and after whose cursor the log has evicted nothing. It compares the
-// two stores, and here puts b and c and deletes row a. The cursor moves to 20 only after that, so a crash can't skip a part of
-// the changes.
+// A restore takes an artifact that is ahead of the fold, and after whose cursor the log has evicted nothing. It
+// compares the two stores, and here puts b and c and deletes row a. The cursor moves to 20 only after that, so a crash
+// can't skip a part of the changes.
 
 // restore applies the first usable artifact. Changes are committed under the old cursor, which moves only with the
 // outcome, so an interrupted restore starts over.

@@ -109,7 +109,8 @@ func (c *Compaction) pass(ctx context.Context) error {
 			continue
 		}
 
-		if len(round) == roundMarkers || !c.recorded && len(round) == few {
+		makesRoom := !c.recorded && len(round) == few
+		if len(round) == roundMarkers || makesRoom {
 			if err := c.finishRound(ctx, round); err != nil {
 				return err
 			}

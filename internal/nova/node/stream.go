@@ -358,7 +358,7 @@ func (s *Stream) retire() {
 func (s *Stream) checkIfDue(every time.Duration) {
 	s.mu.Lock()
 	since := time.Since(s.checked)
-	due := since > 2*every || s.leader == nil && since > every
+	due := since > 2*every || (s.leader == nil && since > every)
 	if due {
 		s.checked = time.Now()
 	}

@@ -219,10 +219,15 @@ func TestAnIDKeepsNoRowOutOfOneReplica(t *testing.T) {
 func TestAReadWaitsForTheJetStreamOfItsServer(t *testing.T) {
 	onOneReplica(t, "no responders", 1, func(t *testing.T, s *split, _ kv.Version) {
 		s.proxy.close(t)
-		time.AfterFunc(5*time.Second, func() { s.proxy = newProxyOn(t, s.rig, s.nc) })
-		_, err := s.writer.Entry(testkit.Context(t), "k")
-		wantErr(t, err, nil)
-		time.Sleep(5 * time.Second) // virtual time: the cleanup needs the new proxy
+		ctx, result := testkit.Context(t), make(chan error, 1)
+		go func() {
+			_, err := s.writer.Entry(ctx, "k")
+			result <- err
+		}()
+
+		time.Sleep(5 * time.Second) // virtual time
+		s.proxy = newProxyOn(t, s.rig, s.nc)
+		wantErr(t, <-result, nil)
 	})
 
 	onOneReplica(t, "offline in a cluster", 1, func(t *testing.T, s *split, _ kv.Version) {

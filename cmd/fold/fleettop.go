@@ -106,6 +106,9 @@ func (f fleetFrame) lines(terminal int) (lines []string, tones []health) {
 	}
 	add(healthy, "")
 	add(healthy, "versions: %s", fit(versionsOf(f.Nodes, true), width-10))
+	if nodes := f.unmatchedCounts(); len(nodes) > 0 {
+		add(healthy, "updates of no table: %s", fit(nodes, width-21))
+	}
 	f.addRoles(width, add)
 	for _, c := range causes {
 		for line := range strings.Lines(f.note(c, groups[c], width)) {
@@ -116,6 +119,19 @@ func (f fleetFrame) lines(terminal int) (lines []string, tones []health) {
 		add(healthy, "runbook: docs/guides/operating.md#%s", strings.ToLower(causes[0].alert))
 	}
 	return lines, tones
+}
+
+// unmatchedCounts returns the name and the count of each node that has received keys of no table, the highest first.
+func (f fleetFrame) unmatchedCounts() (counts []string) {
+	nodes := slices.Clone(f.Nodes)
+	slices.SortStableFunc(nodes, func(a, b fleet.Node) int { return cmp.Compare(b.Unmatched, a.Unmatched) })
+
+	for _, n := range nodes {
+		if n.Unmatched > 0 {
+			counts = append(counts, fmt.Sprintf("%s (%d)", n.Name, n.Unmatched))
+		}
+	}
+	return counts
 }
 
 // note returns the lines with the details of a cause, or "".

@@ -5,7 +5,9 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"maps"
 	"math"
+	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -193,6 +195,7 @@ func (t *target) printFold(out io.Writer, f *foldhttp.FoldReport) {
 		cli.Line(w, "  table", fmt.Sprintf("%s: %s%d rejected; since the start %s, %d removed",
 			table.Name, rows, table.RejectedKeys, plural(table.Updates, "update"), table.Removed))
 	}
+	printUnmatched(w, f)
 	if p := f.Progress; p != nil && p.Left != 0 {
 		cli.Line(w, "  progress", p.Stage+": "+share.Text(p.Percent, p.Left))
 	} else if p != nil {
@@ -205,6 +208,31 @@ func (t *target) printFold(out io.Writer, f *foldhttp.FoldReport) {
 		cli.Line(w, "  last export", fmt.Sprintf("%s ago, at revision %d", elapsed(e.Newest, now), e.Revision))
 	}
 	_ = w.Flush() // to a buffer
+}
+
+// printUnmatched prints the updates that matched no table, and the patterns that begin as their keys do.
+func printUnmatched(w io.Writer, f *foldhttp.FoldReport) {
+	if len(f.Unmatched) == 0 {
+		return
+	}
+
+	tokens := slices.SortedFunc(maps.Keys(f.Unmatched), func(a, b string) int {
+		return cmp.Or(cmp.Compare(f.Unmatched[b], f.Unmatched[a]), cmp.Compare(a, b))
+	})
+	var total uint64
+	var counts []string
+	for _, token := range tokens {
+		total += f.Unmatched[token]
+		counts = append(counts, fmt.Sprintf("%s (%d)", cmp.Or(token, "others"), f.Unmatched[token]))
+	}
+	cli.Line(w, "  no table", fmt.Sprintf("since the start %s: %s", plural(total, "update"), fit(counts, 60)))
+	cli.Line(w, "    latest key", f.LastUnmatched)
+
+	for _, table := range f.Tables {
+		if first, _, _ := strings.Cut(table.Pattern, "."); f.Unmatched[first] > 0 {
+			cli.Line(w, "    pattern", table.Name+" has "+table.Pattern)
+		}
+	}
 }
 
 // elapsed returns the time since t by the fold's clock, or "" if t is zero.

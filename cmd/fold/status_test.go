@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/testkit"
 	runtime "github.com/typedfold/fold/runtime"
@@ -30,6 +31,36 @@ func TestEveryPathOfALogStoreReachesItsFold(t *testing.T) {
 			t.Errorf("the permit is written to %s, and read from %s", got, want)
 		}
 	}
+}
+
+func TestKeysOfNoTableAreShownWithoutAnAlert(t *testing.T) {
+	t.Parallel()
+	w := abc(t)
+	_, before := w.serve(t, storeLog, t.TempDir(), runtime.Options{})
+	if out := w.expect(t, cli.ExitOK, "status", before); strings.Contains(out, "no table") {
+		t.Errorf("all keys have a table, but the status is:\n%s", out)
+	}
+
+	for _, key := range []string{"note", "route.a", "route.b"} {
+		w.raw(t, key, "x")
+	}
+	node := joinedNode(t, w.js, "test", "edge1", nil)
+	srv := httptest.NewServer(foldhttp.Handler(node.Fold))
+	defer srv.Close()
+
+	for _, target := range []string{node.Status().Store.Path, srv.URL} {
+		out := strings.Join(strings.Fields(w.expect(t, cli.ExitOK, "status", target)), " ")
+		holdsAll(t, out, "no table: since the start 3 updates: route (2), note (1)", "latest key: route.b",
+			"pattern: Route has route.{tenant}.{domain}")
+		if strings.Contains(out, "problem:") {
+			t.Errorf("want no problem, got %s", out)
+		}
+		holdsAll(t, w.expect(t, cli.ExitOK, "status", target, "--json"), `"route": 2`, `"last_unmatched": "route.b"`)
+	}
+
+	top := w.expect(t, cli.ExitOK, "top", "--bucket", "test")
+	holdsAll(t, top, "0 with problems, 1 fine", "updates of no table: edge1 (3)")
+	holdsAll(t, w.expect(t, cli.ExitOK, "top", "--bucket", "test", "--json"), `"unmatched":3`)
 }
 
 func TestMistypedTargets(t *testing.T) {

@@ -100,6 +100,9 @@ func TestFormatOfAnswers(t *testing.T) {
 		`"work_failed_at":"2026-01-02T03:04:05Z","work_overdue_since":"2026-01-02T03:04:05Z"}],`+
 		`"sessions":{"held":1,"in_doubt":2,"rows":3,"losses":4,"waiting":5,"failing":6,"error":"s"}}`)
 
+	releasedJSON(t, "a node with keys of no table", Node{Name: "n1", Unmatched: 3},
+		`{"name":"n1","applied":"0","unmatched":3}`)
+
 	serving := []protocol.Serving{
 		protocol.ServingUnknown, protocol.ServingYes, protocol.ServingBehind, protocol.ServingOther,
 		protocol.ServingRejected, protocol.ServingNever, protocol.ServingFailed,

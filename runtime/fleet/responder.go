@@ -370,12 +370,16 @@ func (r *responder) describe(s *runtime.Status) Node {
 	return n
 }
 
-// status describes the node. If full is true it adds its elections and sessions, the number of rows, and a rejected key.
+// status describes the node. If full is true it adds its elections and sessions, the numbers of rows and of unmatched
+// updates, and a rejected key.
 func (r *responder) status(ctx context.Context, full bool) Node {
 	s := r.fold.Status()
 	n := r.describe(&s)
 	if full {
 		n.addRoles(&s)
+		for _, updates := range s.Unmatched {
+			n.Unmatched += updates
+		}
 	}
 	if s.Stuck != nil && s.Stuck.Part == runtime.StuckCommit { // a read may hang too
 		return n

@@ -40,6 +40,7 @@ func TestNATSAway(t *testing.T) {
 	n.await("the test's own connection", 0, n.js.Conn().IsConnected)
 	n.follows()
 	n.contains(n.runbook("First look", 0), "edge is live", "route.acme.a")
+	n.contains(n.runbook("A node lacks a row", 0), "edge is live", "route.acme.a")
 }
 
 func TestDiskFull(t *testing.T) {

@@ -22,6 +22,7 @@ import (
 	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/internal/row/secret"
 	"github.com/typedfold/fold/runtime/foldhttp"
+	"github.com/typedfold/fold/runtime/keyenc"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -121,11 +122,36 @@ func (p *program) printRows(ctx context.Context, f *rowsFlags, args []string) er
 	}
 	if err = cmp.Or(err, keys.checkFound()); err == nil && !keys.found && keys.table == nil && keys.text != "" {
 		fmt.Fprintf(p.Stderr, "fold: warning: no NATS key in the store begins with %q; to name a table, write it as in the proto file\n", keys.text)
+		p.explainEscapes(args[0], keys.text)
 	}
 	if err == nil {
 		keys.warnOfNoMatch(p.Stderr)
 	}
 	return err
+}
+
+// explainEscapes says how the fields in a prefix that matches no key may have to be written.
+func (p *program) explainEscapes(path, prefix string) {
+	first, fields, _ := strings.Cut(prefix, ".")
+	if fields == "" {
+		return
+	}
+
+	escaped := []byte(first)
+	for token := range strings.SplitSeq(fields, ".") {
+		escaped = append(escaped, '.')
+		if _, err := keyenc.ParseESC(token); err == nil || token == "" {
+			escaped = append(escaped, token...)
+		} else {
+			escaped = keyenc.AppendESC(escaped, token)
+		}
+	}
+
+	hint := "by default the fields of a key are escaped, and a dot inside one is written /2E"
+	if string(escaped) != prefix {
+		hint += "; try " + p.backquoted("rows", path, string(escaped))
+	}
+	fmt.Fprintln(p.Stderr, "hint:", hint)
 }
 
 // eachRow reads a store or an artifact, or else the socket of the fold that has the store open.

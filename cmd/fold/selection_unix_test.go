@@ -16,6 +16,28 @@ import (
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
+func TestAPrefixThatIsNotEscapedGetsACommandThatFindsTheRow(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
+	w.put(t, "amazon", "eu-west", "a.example")
+	path, _ := w.fold(t, storeLog)
+
+	for prefix, key := range map[string]string{
+		"route.t.amazon":  "route.t.amaz-on",
+		"route.t.eu-west": "route.t.eu/2Dwest",
+	} {
+		command := commandsIn(t, w.expect(t, cli.ExitOK, "rows", path, prefix), 1)[0]
+		holdsAll(t, paste(t, nil, command), key+"\t")
+	}
+
+	for _, prefix := range []string{"route.t.a.example", "route.t.b/2Eexample."} {
+		out := w.expect(t, cli.ExitOK, "rows", path, prefix)
+		if !strings.Contains(out, "is written /2E\n") {
+			t.Errorf("%s: got %s\nwant the escape of a dot, and no command", prefix, out)
+		}
+	}
+}
+
 func TestATableAndItsFieldsSelectTheRowsOfAStore(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})

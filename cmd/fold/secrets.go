@@ -33,7 +33,7 @@ func (f *tableFlags) hidesRaw(t *tables.Table, m proto.Message) bool {
 
 // textTable returns t as a rowtext.Reader takes it.
 func textTable(t *tables.Table) rowtext.Table {
-	return rowtext.Table{Schema: t.Schema, Type: t.Codec.Message, HasSecrets: t.Codec.HasSecrets()}
+	return rowtext.Table{Schema: t.Schema, Type: t.Codec.Message, HasSecrets: t.Codec.HasSecrets(), LeftOut: t.LeftOut}
 }
 
 // keptRow is a row of fold apply that has placeholders.

@@ -1,6 +1,6 @@
 package rowtext
 
-const notARow = "this is a NATS key with its value, not a row"
+const notARow = "this input has NATS keys with their values, not rows"
 
 // convertEntries is the command that turns such entries into rows. As in fold schema infer, a key's last entry wins.
 const convertEntries = `jq -cs 'INDEX(.key)[] | select(.operation // "" | test("del|purge"; "i") | not) | ` +
@@ -18,6 +18,19 @@ func (r *Reader) isBucketEntry(n *node, t Table) bool {
 		}
 	}
 	return false
+}
+
+// refuseEntry records a mistake for the first entry of each input. Only the first of those has the long advice.
+func (r *Reader) refuseEntry(n *node) {
+	switch {
+	case r.hasEntries:
+	case r.hadEntries:
+		r.fail(n.line, notARow)
+	default:
+		r.fail(n.line, "%s; convert each table's lines with `%s`, and give --table", notARow, convertEntries)
+	}
+	r.hasEntries = true
+	r.hadEntries = true
 }
 
 // hasMember reports whether t has a field or a key variable of that name.

@@ -132,6 +132,7 @@ func (r *Reader) readFile(path string) {
 // Read reads one input. Its content decides the format.
 func (r *Reader) Read(name string, in io.Reader) {
 	r.file, r.inUndoFile, r.hasMapping, r.hasFlaw = name, false, false, false
+	r.hasEntries = false
 	defer r.nameFormats(len(r.mistakes.List))
 	r.files++
 	text, err := readText(in)

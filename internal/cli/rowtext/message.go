@@ -202,6 +202,13 @@ func (r *Reader) anyMessage(n *node, m protoreflect.Message) {
 	if url != nil {
 		mt, _ = cmp.Or[Resolver](r.Types, protoregistry.GlobalTypes).FindMessageByURL(url.text) // its error quotes the text
 	}
+	if mt == nil && url != nil {
+		name := protoreflect.Name(url.text[strings.LastIndexAny(url.text, "./")+1:])
+		if err := r.leftOut[name]; err != nil {
+			r.fail(n.line, `the file with the message of "@type" does not compile: %v`, err)
+			return
+		}
+	}
 	if mt == nil {
 		r.fail(n.line, `expected "@type" with a message of the schema, and that message's fields`)
 		return

@@ -52,10 +52,12 @@ type Reader struct {
 	inUndoFile  bool
 	hasMapping  bool     // the input has one where a row belongs
 	hasFlaw     bool     // the input has a mistake of syntax
-	hasEntries  bool     // some input had an entry of a bucket in place of a row
+	hasEntries  bool     // the input has an entry of a bucket in place of a row
+	hadEntries  bool     // this or an earlier input has one
 	path        []string // of the current field
 	shownSteps  int      // of path, if the rest is inside a secret; otherwise 0
 	hasSecrets  bool     // of the current row's table
+	leftOut     map[protoreflect.Name]error
 }
 
 // Err returns the *Mistakes so far, or nil.
@@ -229,12 +231,7 @@ func (r *Reader) row(n *node, table string, listed bool) {
 	}
 	t, err := r.tableOf(n, table, listed)
 	if r.isBucketEntry(n, t) && (err == nil || table == "") {
-		if r.hasEntries { // the advice is too long to repeat
-			r.fail(n.line, notARow)
-		} else {
-			r.fail(n.line, "%s; convert each table's lines with `%s`, and give --table", notARow, convertEntries)
-		}
-		r.hasEntries = true
+		r.refuseEntry(n)
 		return
 	}
 	if err != nil {
@@ -291,6 +288,7 @@ func (r *Reader) convert(n *node, t Table, row *Row) {
 	var few [16]node
 	fields := few[:0]
 	r.hasSecrets = t.HasSecrets
+	r.leftOut = t.LeftOut
 	r.refuseRepeats(n)
 	for i := range n.kids {
 		if !r.special(&n.kids[i], row) {

@@ -87,6 +87,8 @@ type Table struct {
 	Type   protoreflect.MessageType
 	// HasSecrets is true if a row can hold a field with debug_redact.
 	HasSecrets bool
+	// LeftOut says why the schema lacks a message that a proto file declares, by the message's short name.
+	LeftOut map[protoreflect.Name]error
 }
 
 // Resolver finds extensions, and the types inside Any. Nil means those that are linked.

@@ -40,7 +40,7 @@ func newSecretTable(t *testing.T) secretTable {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return secretTable{Table{&schema.Table{Message: "S"}, dynamicpb.NewMessageType(files[0].Messages().Get(0)), true}, t, files.AsResolver()}
+	return secretTable{Table{&schema.Table{Message: "S"}, dynamicpb.NewMessageType(files[0].Messages().Get(0)), true, nil}, t, files.AsResolver()}
 }
 
 // read reads one row, in which % is the placeholder.

@@ -12,6 +12,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/bufbuild/protocompile"
 	"google.golang.org/protobuf/encoding/protojson"
@@ -38,17 +39,24 @@ func Load(ctx context.Context, path string) (*Schema, error) {
 
 // Image returns the image in a file, or builds that of a proto file or a folder of them.
 func Image(ctx context.Context, path string) ([]byte, error) {
+	image, _, err := readImage(ctx, path)
+	return image, err
+}
+
+// readImage is Image, and also returns Table.LeftOut.
+func readImage(ctx context.Context, path string) (image []byte, leftOut map[protoreflect.Name]error, err error) {
 	if info, err := os.Stat(path); err == nil && (info.IsDir() || isProto(path)) {
 		return build(ctx, path)
 	}
-	return os.ReadFile(path)
+	image, err = os.ReadFile(path)
+	return image, nil, err
 }
 
 func load(ctx context.Context, path string) (*Schema, error) {
 	if _, err := os.Stat(path); err != nil {
 		return nil, errors.Unwrap(err)
 	}
-	image, err := Image(ctx, path)
+	image, leftOut, err := readImage(ctx, path)
 	if err != nil {
 		return nil, err
 	}
@@ -71,7 +79,15 @@ func load(ctx context.Context, path string) (*Schema, error) {
 	if messages == nil {
 		return nil, errors.New("it declares no table")
 	}
-	return newSchema(files, messages)
+
+	s, err := newSchema(files, messages)
+	if err != nil {
+		return nil, err
+	}
+	for _, t := range s.Tables {
+		t.LeftOut = leftOut
+	}
+	return s, nil
 }
 
 func isProto(path string) bool { return strings.EqualFold(filepath.Ext(path), ".proto") }
@@ -79,19 +95,23 @@ func isProto(path string) bool { return strings.EqualFold(filepath.Ext(path), ".
 var (
 	tableOption = regexp.MustCompile(`\boption\s*\(\s*\.?(fold\.)?(v1\.)?table\s*\)`)
 	importLine  = regexp.MustCompile(`\bimport\s+(?:public\s+|weak\s+)?["']([^"']+)["']`)
+	messageLine = regexp.MustCompile(`\bmessage\s+(\w+)\s*\{`)
 )
 
 // sources are the proto files under a path.
 type sources struct {
 	texts map[string][]byte // by the name that imports use
 	roots []string          // where to look for other imports
+
+	mu     sync.Mutex          // a compilation that has failed may still look for imports
+	linked protoregistry.Files // the files that compileEach has accepted
 }
 
 // build returns the image of the tables under path. Files that no table needs may have mistakes, or imports that are not here.
-func build(ctx context.Context, path string) ([]byte, error) {
+func build(ctx context.Context, path string) (image []byte, leftOut map[protoreflect.Name]error, err error) {
 	src, err := readSources(ctx, path)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	var needed, others []string
 	for _, name := range slices.Sorted(maps.Keys(src.texts)) {
@@ -103,19 +123,73 @@ func build(ctx context.Context, path string) ([]byte, error) {
 	}
 	files, err := src.compile(ctx, needed...)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	if slices.ContainsFunc(files, func(fd protoreflect.FileDescriptor) bool { return fd.Path() == "google/protobuf/any.proto" }) {
 		// An Any may hold a message of a file that no table imports.
 		if all, err := src.compile(ctx, append(needed, others...)...); err == nil {
 			files = all
+		} else if files, leftOut, err = src.compileEach(ctx, files, others); err != nil {
+			return nil, nil, err
 		}
 	}
 	var set descriptorpb.FileDescriptorSet
 	for _, fd := range files {
 		set.File = append(set.File, protodesc.ToFileDescriptorProto(fd))
 	}
-	return proto.Marshal(&set) // reading it back gives the options their Go types
+	image, err = proto.Marshal(&set) // reading it back gives the options their Go types
+	return image, leftOut, err
+}
+
+// compileEach adds to files those of the named ones that compile, and that declare no name a second time.
+func (s *sources) compileEach(
+	ctx context.Context, files []protoreflect.FileDescriptor, names []string,
+) ([]protoreflect.FileDescriptor, map[protoreflect.Name]error, error) {
+	for _, fd := range files {
+		if err := s.link(fd); err != nil {
+			return nil, nil, err
+		}
+	}
+
+	leftOut := map[protoreflect.Name]error{}
+	for _, name := range names {
+		compiled, err := s.compile(ctx, name)
+		if err == nil {
+			err = s.link(compiled[0])
+		}
+		if err == nil {
+			files = append(files, compiled[0])
+			continue
+		}
+
+		for _, match := range messageLine.FindAllSubmatch(s.texts[name], -1) {
+			leftOut[protoreflect.Name(match[1])] = err
+		}
+	}
+	return withImports(files), leftOut, ctx.Err()
+}
+
+// link adds a file to s.linked, after its imports.
+func (s *sources) link(fd protoreflect.FileDescriptor) error {
+	if _, err := s.findLinked(fd.Path()); err == nil {
+		return nil
+	}
+
+	for i := range fd.Imports().Len() {
+		if err := s.link(fd.Imports().Get(i).FileDescriptor); err != nil {
+			return err
+		}
+	}
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.linked.RegisterFile(fd)
+}
+
+func (s *sources) findLinked(name string) (protoreflect.FileDescriptor, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.linked.FindFileByPath(name)
 }
 
 func (s *sources) compile(ctx context.Context, names ...string) ([]protoreflect.FileDescriptor, error) {
@@ -132,6 +206,9 @@ func (s *sources) compile(ctx context.Context, names ...string) ([]protoreflect.
 
 // FindFileByPath looks on disk, and then among the files in this program: fold's, protovalidate's and the well-known types.
 func (s *sources) FindFileByPath(name string) (protocompile.SearchResult, error) {
+	if fd, err := s.findLinked(name); err == nil {
+		return protocompile.SearchResult{Desc: fd}, nil
+	}
 	if text, ok := s.texts[name]; ok {
 		return protocompile.SearchResult{Source: bytes.NewReader(text)}, nil
 	}

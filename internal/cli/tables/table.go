@@ -25,6 +25,8 @@ type Table struct {
 	Schema *schema.Table
 	Codec  *rowcodec.Table
 	Types  *dynamicpb.Types
+	// LeftOut has the errors of the proto files that Types lacks, by the short names of their messages.
+	LeftOut map[protoreflect.Name]error
 
 	desc     *runtime.Desc[natsKey, proto.Message]
 	patterns *index.Table // nil if no index has any

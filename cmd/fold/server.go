@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"slices"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
@@ -103,10 +105,27 @@ func (f *serverFlags) dial(ctx context.Context, env func(string) string) (*natsk
 	if err := conn.Connect(ctx); errors.As(err, new(*natsdial.OptionError)) {
 		return conn, nil, cli.Usage("no server was contacted; correct the flag, the variable or the context that this comes from", "%w", err)
 	} else if err != nil {
-		return conn, nil, &cli.Error{Code: cli.ExitUnreachable, Err: err, Advice: "check --server or --context, the credentials, and for TLS --tlsca, --tlscert, --tlskey and --tlsfirst; a token for the login belongs in NATS_TOKEN"}
+		return conn, nil, &cli.Error{Code: cli.ExitUnreachable, Err: err, Advice: connectHint(err)}
 	}
 	js, err := conn.JetStream()
 	return conn, js, err
+}
+
+// connectHint returns the advice for a connection that failed.
+func connectHint(err error) string {
+	isAnyOf := func(causes ...error) bool {
+		return slices.ContainsFunc(causes, func(cause error) bool { return errors.Is(err, cause) })
+	}
+
+	switch {
+	case isAnyOf(nats.ErrAuthorization, nats.ErrAuthExpired, nats.ErrAuthRevoked, nats.ErrAccountAuthExpired):
+		return "the server refused the login; check --creds, --nkey, or --user and NATS_PASSWORD, or the context; " +
+			"a token for the login belongs in NATS_TOKEN"
+	case isAnyOf(nats.ErrNoServers, context.DeadlineExceeded, os.ErrDeadlineExceeded):
+		return "no server answered; check that NATS runs, and --server or --context; " +
+			"a server with handshake_first needs --tlsfirst"
+	}
+	return "check --server or --context, the credentials, and for TLS --tlsca, --tlscert, --tlskey and --tlsfirst"
 }
 
 // bind connects and opens an existing bucket. The caller must shut the connection down, even after an error.

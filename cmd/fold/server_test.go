@@ -125,3 +125,22 @@ func TestUserWithoutAPasswordIsAToken(t *testing.T) {
 	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{Token: "hidden"})
 	succeeds(t, map[string]string{"NATS_URL": w.srv.URL(), "NATS_USER": "hidden"}, "token", "test")
 }
+
+func TestAWrongPasswordAndAnOutageHaveTheirOwnHints(t *testing.T) {
+	t.Parallel()
+	srv := natstest.New(t, natstest.Options{User: "node", Password: "right"})
+	silent, err := net.Listen("tcp", "127.0.0.1:0")
+	testkit.Must(t, err)
+	defer silent.Close()
+
+	env := map[string]string{"NATS_USER": "node", "NATS_PASSWORD": "hunter2"}
+	for _, c := range []struct{ server, timeout, want string }{
+		{srv.URL(), "1m", "hint: the server refused the login"},
+		{silent.Addr().String(), "100ms", "hint: no server answered"},
+	} {
+		got := run(t, env, "token", "test", "--server", c.server, "--timeout", c.timeout).err
+		if !strings.Contains(got, c.want) || strings.Contains(got, "Creds:none") || strings.Contains(got, "hunter2") {
+			t.Errorf("got %s\nwant %q, and neither Creds:none nor the password", got, c.want)
+		}
+	}
+}

@@ -156,6 +156,8 @@ func (o ConnectOptions) String() string {
 		creds = "nkey"
 	case strings.Contains(o.URL, "@"):
 		creds = "from the URL"
+	case len(o.Extra) > 0: // they may hold a login
+		return fmt.Sprintf("{URL:%s Name:%s Domain:%s}", redactURLs(o.URL), o.Name, o.Domain)
 	}
 	return fmt.Sprintf("{URL:%s Name:%s Domain:%s Creds:%s}", redactURLs(o.URL), o.Name, o.Domain, creds)
 }

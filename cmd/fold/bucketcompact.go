@@ -123,8 +123,8 @@ func compactionStep(r setup.CompactReport) string {
 }
 
 func printCompactionPlan(w io.Writer, r setup.CompactReport, age time.Duration) {
-	fmt.Fprintf(w, "Bucket %q has %s older than %v, and %d newer.\n",
-		r.Bucket, plural(r.Markers, "delete marker"), age, r.NewerMarkers)
+	fmt.Fprintf(w, "Bucket %q has %s older than %s, and %d newer.\n",
+		r.Bucket, plural(r.Markers, "delete marker"), setup.AgeFlag(age), r.NewerMarkers)
 	if r.Markers == 0 {
 		return
 	}

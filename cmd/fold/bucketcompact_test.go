@@ -39,7 +39,7 @@ func TestServersCompactAsOwner(t *testing.T) {
 			}
 		}
 		keys := d.info("KV_edge").State.NumSubjects
-		d.expect(cli.ExitOK, "compact edge", "0 delete markers older than 168h", "3 newer", "Nothing was changed")
+		d.expect(cli.ExitOK, "compact edge", "0 delete markers older than 168h, and 3 newer", "Nothing was changed")
 
 		testkit.Retry(t, func() error {
 			var r compactResult

@@ -226,7 +226,7 @@ func (c *Compaction) recheck(ctx context.Context) error {
 
 // compactionWarnings returns what a bucket with these settings loses with the markers of an age.
 func compactionWarnings(name string, c *config, age time.Duration) []string {
-	behind := "for more than " + ageFlag(age)
+	behind := "for more than " + AgeFlag(age)
 	warnings := []string{
 		"a mirror that has been cut off " + behind + " keeps the deleted rows, " +
 			"until `fold bucket check " + name + " --fix --yes` runs at its site",
@@ -252,8 +252,8 @@ func compactionWarnings(name string, c *config, age time.Duration) []string {
 	return warnings
 }
 
-// ageFlag formats an age as an operator would type it.
-func ageFlag(d time.Duration) string {
+// AgeFlag formats an age as an operator would type it.
+func AgeFlag(d time.Duration) string {
 	switch {
 	case d%time.Hour == 0:
 		return fmt.Sprintf("%dh", d/time.Hour)

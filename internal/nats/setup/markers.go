@@ -251,5 +251,5 @@ func (b *Bucket) markersHint(ctx context.Context, info *jetstream.StreamInfo, ag
 		return "run: " + b.command("compact")
 	}
 	return "most are too new for the default age of a week; if no mirror or plain watch is disconnected, run: " +
-		b.command("compact", "--older-than", ageFlag(age))
+		b.command("compact", "--older-than", AgeFlag(age))
 }

@@ -3,6 +3,7 @@ package fold
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/typedfold/fold/internal/machine"
@@ -84,7 +85,16 @@ func (e *SchemaError) Error() string {
 func (e *SchemaError) Is(target error) bool { return target == ErrSchemaChanged }
 
 // Hint returns advice for the operator.
-func (e *SchemaError) Hint() string { return e.Verdict.Hint() }
+func (e *SchemaError) Hint() string {
+	changesKeys := slices.ContainsFunc(e.Verdict.Changes, func(c schema.LineChange) bool {
+		return c.Name == "key" && c.Class == schema.Breaking
+	})
+	if !changesKeys {
+		return e.Verdict.Hint()
+	}
+	return e.Verdict.Hint() + "; if the rows have been copied and this node has skipped the releases " +
+		"with the second message, start it once with one of those, or with an empty store directory"
+}
 
 // OverlapError reports two tables whose patterns both match the key Witness. It matches [ErrOverlap].
 type OverlapError struct {

@@ -32,4 +32,9 @@ func TestFormatOfMetaRecords(t *testing.T) {
 		"M.earlier.matched.v1.Site=00ff 27599e3b0447a66901f9839b;"+ // 12 bytes of the old records' SHA-256
 		"M.index.(rules)matched.v1.Site.0000000000000000=digest lenient")
 	testkit.Released(t, "the key of a table's owner field", store.MetaKey(MetaOwned+"t.Row"), "M.owned.t.Row")
+
+	aside := asideName(metaRecord{"t.Row", "old schema\njudge again: folded without the table\n"})
+	testkit.Released(t, "the records of a table that has lost its name", strings.Join(recordNames(aside), ";"), ""+
+		"index.(rules)t.Row@47f6b931.0000000000000000;schema.t.Row@47f6b931;fields.t.Row@47f6b931;"+
+		"earlier.t.Row@47f6b931;owned.t.Row@47f6b931;secret.t.Row@47f6b931") // 4 bytes of the schema record's SHA-256
 }

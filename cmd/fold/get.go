@@ -33,6 +33,9 @@ type getCommand struct {
 	rowCommand
 	output    string
 	revisions bool
+	// as is the value of --as, and target its table or nil.
+	as     string
+	target *tables.Table
 	// filters are the conditions on the fields that are not in the key.
 	filters []*rowtext.Filter
 	// withTTL and withUnread count the printed rows that have a TTL, and a part that the schema lacks.
@@ -52,7 +55,14 @@ Name a nested field as spec.port, and the entry of a map as labels.env. A repeat
 fold apply reads YAML, and JSON without a status. A row that nodes reject has the reason in $error, and a value that can't be
 decoded is in $raw. Exit with 1 if only the whole key is given and there is no such row.
 
-Only YAML leaves out the status fields, which fold apply refuses.`, g.get)
+YAML leaves out the status fields, which fold apply refuses.
+
+To copy rows to another table, pipe the output of --as into fold apply. Each row then has the rest of its TTL.
+Status fields and the rows of sessions are left out.`, g.get)
+	c.Flags().StringVar(&g.as, "as", "", "print the rows as those of another `table`, for fold apply")
+	completeFlag(c, "as", func(c *cobra.Command, _ []string, begun string) ([]string, cobra.ShellCompDirective) {
+		return g.complete(c, nil, begun)
+	})
 	c.Flags().StringVarP(&g.output, "output", "o", "", "`format`: table, yaml, json or jsonl (default a table on a terminal, and otherwise or with --json jsonl)")
 	c.Flags().BoolVar(&g.revisions, "revisions", false, "add each row's $revision, for --if-revision")
 	completeFlag(c, "output", cobra.FixedCompletions([]string{"table", "yaml", "json", "jsonl"}, cobra.ShellCompDirectiveNoFileComp))
@@ -62,7 +72,7 @@ Only YAML leaves out the status fields, which fold apply refuses.`, g.get)
 }
 
 func (g *getCommand) get(ctx context.Context, args []string) error {
-	if g.output == "" && g.screen && !g.json {
+	if g.output == "" && g.screen && !g.json && g.as == "" {
 		g.output = "table"
 	}
 	format, known := map[string]rowtext.Format{"jsonl": rowtext.JSONLines, "json": rowtext.JSON, "yaml": rowtext.YAML}[cmp.Or(g.output, "jsonl")]
@@ -71,6 +81,11 @@ func (g *getCommand) get(ctx context.Context, args []string) error {
 		return cli.Usage("use table, yaml, json or jsonl", "invalid --output %q", g.output)
 	case g.json && (g.output == "table" || g.output == "yaml"):
 		return cli.Usage("leave one out", "--json contradicts --output %s", g.output)
+	}
+	if g.as != "" {
+		if err := g.findTarget(); err != nil {
+			return err
+		}
 	}
 	selection, err := g.selectRows(args)
 	if err != nil {
@@ -91,11 +106,16 @@ func (g *getCommand) get(ctx context.Context, args []string) error {
 			return err
 		}
 	}
+	if g.target != nil {
+		entries = g.withoutOwned(entries)
+	}
 	if g.hides(g.table) && !g.screen && len(entries) > 0 {
 		fmt.Fprintln(g.Stderr, "fold: secrets are hidden, so this is no backup; --show-secrets prints them")
 	}
 	g.AllowClosedPipe = true
-	if g.output == "yaml" && g.table.Codec.HasStatus() && len(entries) > 0 {
+	if hasStatus := g.table.Codec.HasStatus() && len(entries) > 0; hasStatus && g.target != nil {
+		fmt.Fprintln(g.Stderr, "fold: the copy leaves out the status fields, which their controller must write again")
+	} else if hasStatus && g.output == "yaml" {
 		fmt.Fprintln(g.Stderr, "fold: YAML leaves out the status fields; -o json prints them")
 	}
 	out := bufio.NewWriter(g.Stdout)
@@ -165,7 +185,7 @@ func (g *getCommand) noteOmissions(row *rowtext.Row, stored *kv.Update, unread b
 	if row.Hide && !g.hides(g.table) {
 		g.withAny++
 	}
-	if stored.TTL != 0 {
+	if stored.TTL != 0 && row.TTL == 0 {
 		g.withTTL++
 	}
 	if row.Message != nil && unread {
@@ -230,8 +250,11 @@ func (g *getCommand) rows(entries []kv.Entry) iter.Seq[rowtext.Row] {
 		for i := range entries {
 			row := g.shown(&entries[i].Update)
 			unread := row.Message != nil && g.table.Codec.HasUnread(entries[i].Value, entries[i].ContentType, row.Message)
-			if g.output == "yaml" {
+			if g.output == "yaml" || g.target != nil {
 				g.table.Codec.ClearStatus(row.Message)
+			}
+			if g.target != nil {
+				g.retarget(&row, &entries[i].Update)
 			}
 			if g.output != "table" && g.table.Codec.HasUnknownEnumName(row.Message) { // its fields could not be applied
 				row.Message, row.Error = nil, "it has an enum name that the schema lacks"

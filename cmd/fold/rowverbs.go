@@ -194,10 +194,12 @@ var errNoRowGiven = errors.New("the input has no row")
 // readOne reads the only row of an input.
 func (r *rowCommand) readOne(name string, in io.Reader) (row rowtext.Row, err error) {
 	rows := 0
+	var other *tables.Table // that the input names
 	reader := rowtext.Reader{Default: r.table.Name, Types: r.table.Types}
 	reader.Find = func(name string) (rowtext.Table, error) {
 		t, err := r.all.Table(name)
 		if err == nil && t != r.table {
+			other = t
 			err = fmt.Errorf("expected a row of table %s, got one of %s", r.table.Name, t.Name)
 		}
 		return textTable(r.table), err
@@ -209,6 +211,9 @@ func (r *rowCommand) readOne(name string, in io.Reader) (row rowtext.Row, err er
 	}
 	reader.Read(name, in)
 	switch {
+	case reader.Err() != nil && other != nil: // the other mistakes are of no use
+		hint := "check the table's name; " + copyHint(other.Name, r.table.Name)
+		return row, failure(hint, "expected a row of table %s, got one of %s", r.table.Name, other.Name)
 	case reader.Err() != nil:
 		return row, reader.Err()
 	case rows == 0:

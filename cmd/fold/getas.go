@@ -1,0 +1,65 @@
+package main
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/cli/rowtext"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// copyHint returns the advice for rows of one table that are given to another.
+func copyHint(from, to string) string {
+	return fmt.Sprintf("to copy rows, pipe `fold get %s --as %s --show-secrets` into `fold apply -f - --yes`", from, to)
+}
+
+// findTarget looks up the table of --as, and checks the other flags against it.
+func (g *getCommand) findTarget() (err error) {
+	if g.target, err = g.all.Table(g.as); err != nil {
+		return err
+	}
+
+	switch {
+	case g.output == "table":
+		return cli.Usage("use yaml, json or jsonl", "--as contradicts --output table")
+	case g.revisions:
+		return cli.Usage("leave one out", "--as contradicts --revisions")
+	case g.hides(g.table): // a placeholder would keep the secret of an earlier copy
+		return cli.Usage("add --show-secrets", "table %s has secrets, which the copy would lack", g.table.Name)
+	}
+	return nil
+}
+
+// withoutOwned returns the entries that belong to no session. A copy of the others would outlive its session.
+func (g *getCommand) withoutOwned(entries []kv.Entry) []kv.Entry {
+	if g.table.Schema.Owner == nil {
+		return entries
+	}
+
+	all := len(entries)
+	entries = slices.DeleteFunc(entries, func(e kv.Entry) bool {
+		m, _ := g.table.Decode(&e.Update) // a value that can't be decoded has no owner
+		return g.table.OwnerOf(m) != ""
+	})
+	if owned := all - len(entries); owned > 0 {
+		fmt.Fprintf(g.Stderr, "fold: the copy leaves out %s of sessions, whose owners must write to %s\n",
+			plural(owned, "row"), g.target.Name)
+	}
+	return entries
+}
+
+// retarget makes a printed row one of the table of --as, which expires when the stored one does.
+func (g *getCommand) retarget(row *rowtext.Row, stored *kv.Update) {
+	row.Name = g.target.Name
+	if stored.TTL > 0 {
+		row.TTL = remainingTTL(stored.TTL, time.Since(time.Unix(0, stored.UnixNano)))
+	}
+}
+
+// remainingTTL returns what is left of a TTL at an age, in whole seconds. It is at least a second, since 0 means no
+// TTL. The age is negative if the server's clock is ahead.
+func remainingTTL(ttl, age time.Duration) time.Duration {
+	return max((ttl - max(age, 0)).Round(time.Second), time.Second)
+}

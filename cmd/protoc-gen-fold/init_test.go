@@ -30,6 +30,8 @@ func TestHelpAndMistakesWriteNothing(t *testing.T) {
 		"init d --table Flag":              "give both names",
 		"init d --bucket a.b --table Flag": `--bucket "a.b"`,
 		"init d --bucket b --table flag":   `--table "flag"`,
+		"init --example d":                 `unknown example "d"; choose one of: flags, tunnel`,
+		"init d --example flags --table T": "leave out --bucket, --table and --template",
 		"add-validate":                     "no buf.yaml",
 		"add-validate d":                   "takes no arguments",
 	} {

@@ -49,7 +49,7 @@ const usage = `protoc-gen-fold is a plugin: buf and protoc run it, and talk to i
 See https://github.com/typedfold/fold for the options of a schema.
 The plugin's own options are package_suffix, keep_underscore and remove_stale.
 
-  init [ARG...]        start a project, or add fold to a repository that uses buf; see init --help
+  init [ARG...]        start a project, copy an example, or add fold to a repository that uses buf; see init --help
   add-validate         copy protovalidate's validate.proto into the project
   generate [ARG...]    renew the project's copy of options.proto, and run buf generate; without a buf, Go compiles one
   -h, --help           print this text

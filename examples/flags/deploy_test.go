@@ -19,7 +19,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
-// These tests run the program as flags.yaml does. They need fold's checkout, so leave this file out of a copy.
+// These tests run the program as flags.yaml does. They need fold's checkout, so init leaves this file out of a copy.
 
 func TestAPodDoesNotServeWhileNATSIsUnreachable(t *testing.T) {
 	_, args := manifest(t, "nats://"+exampletest.HangsUp(t))

@@ -17,6 +17,13 @@ import (
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
+var (
+	// afterCopy is what init --example prints.
+	afterCopy = []string{"Next, run go test . in the copy..."}
+	// testCopy generates a copy's code anew, and runs its tests.
+	testCopy = step{commands: "find . -name '*.pb.go' -delete\nbuf generate\ngo test -vet=off . >&2"}
+)
+
 // TestTunnelRouterIsCopied follows the small router's README in a module of its own.
 // It also types what the demo prints.
 func TestTunnelRouterIsCopied(t *testing.T) {
@@ -27,11 +34,11 @@ func TestTunnelRouterIsCopied(t *testing.T) {
 		t.Fatalf("the README has %d blocks, want 5: %v", len(steps), err)
 	}
 	copyIt, startRouter, startAgent, deleteRoute := steps[1], steps[2], steps[3], steps[4]
-	copyIt.prints = []string{"The buf files have all that fold needs.", "To declare a table..."}
+	copyIt.prints = afterCopy
 	sh := play(t, stableDir(t), []step{
 		{commands: `go install -C "$FOLD" -tags s3only ./cmd/fold; export PATH="$GOBIN:$PATH"`},
 		copyIt,
-		{commands: "go list -deps -test . >/dev/null"}, // the tests import nothing internal either
+		testCopy,
 	}, "TMPDIR="+t.TempDir())
 
 	// The demo's commands leave the URL of its NATS server in the shell, for the README's router.
@@ -61,12 +68,14 @@ func TestFlagServiceIsCopied(t *testing.T) {
 	testkit.Long(t)
 	t.Parallel()
 	steps := copySteps(t, "docs/guides/stateless.md", 3)
+	steps[0].prints = afterCopy
 	prepare, args, _ := strings.Cut(steps[1].commands, "\nflags ")
 	turnOff, url, _ := strings.Cut(steps[2].commands, "curl ")
 	sh := play(t, stableDir(t), []step{
 		{commands: "export NATS_URL=" + natstest.New(t).URL()},
 		steps[0],
-		{commands: "go list -deps -test . >/dev/null"}, // the tests import nothing internal either
+		testCopy,
+		{commands: `cmp flags.yaml "$FOLD/deploy/kubernetes/flags.yaml"`},
 	})
 	typeLines(t, sh, prepare)
 	start := "flags " + strings.NewReplacer(":8080", ":0", ":8081", ":0").Replace(args)
@@ -84,6 +93,7 @@ func TestLargerExamplesAreCopied(t *testing.T) {
 	for _, name := range []string{"routes", "hashring"} {
 		t.Run(name, func(t *testing.T) {
 			steps := copySteps(t, "examples/"+name+"/README.md", 1)
+			steps[0].prints = []string{"The buf files have all that fold needs.", "To declare a table..."}
 			play(t, stableDir(t), append(steps, step{commands: "test -x bin/" + name}))
 		})
 	}
@@ -98,7 +108,6 @@ func copySteps(t *testing.T, file string, want int) []step {
 	if err != nil || len(steps) != want {
 		t.Fatalf("the section has %d blocks, want %d: %v", len(steps), want, err)
 	}
-	steps[0].prints = []string{"The buf files have all that fold needs.", "To declare a table..."}
 	return steps
 }
 

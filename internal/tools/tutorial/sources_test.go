@@ -80,7 +80,7 @@ func commitAll(t *testing.T, dir string) {
 	output(t, dir, "git", "-c", "user.name=test", "-c", "user.email=test@example.com", "-c", "commit.gpgsign=false", "commit", "-qm", "all")
 }
 
-// TestFromAModuleZip gets fold without a checkout, from a module proxy in a directory.
+// TestFromAModuleZip gets fold without a checkout, from a module proxy in a directory. It also copies an example.
 func TestFromAModuleZip(t *testing.T) {
 	testkit.Long(t)
 	t.Parallel()
@@ -112,8 +112,14 @@ func TestFromAModuleZip(t *testing.T) {
 		writeFile(t, filepath.Join(proxy, module, "@v", name), text)
 	}
 	t.Cleanup(func() { uncache(t, version) })
-	steps := append(firstRow(t, strings.Replace(fromCommit, "$COMMIT", version, 1)),
-		step{commands: "go list -m " + module, prints: []string{module + " " + version}})
+	initProject := strings.Replace(fromCommit, "$COMMIT", version, 1)
+	hasVersion := step{commands: "go list -m " + module, prints: []string{module + " " + version}}
+	steps := append(firstRow(t, initProject),
+		hasVersion,
+		step{commands: "cd ..\n" + initProject + " flags acme.dev/toggles --example flags\ncd flags", prints: afterCopy},
+		hasVersion,
+		step{commands: "find . ! -perm -u+w"}, // the originals in the module cache are read-only
+		step{commands: "go list -deps -test . >/dev/null\ngo build -o bin/ .\nls bin", prints: []string{"toggles"}})
 	// Go's index of the module cache assumes that the files of a version never change.
 	play(t, dir, steps, "GODEBUG=goindex=0", "GOPROXY=file://"+proxy+","+goProxy(t))
 }

@@ -23,6 +23,8 @@ type Names struct {
 	Table  string
 	// Template is the buf template that gets the plugin, from the directory. By default Init looks for it.
 	Template string
+	// Example is the name of an example to copy in place of a new schema and program.
+	Example string
 }
 
 var (
@@ -36,6 +38,8 @@ var (
 
 func (n Names) check() error {
 	switch {
+	case n.Example != "":
+		return n.checkExample()
 	case n.Bucket == "" && n.Table == "":
 		return nil
 	case n.Bucket == "" || n.Table == "":

@@ -35,7 +35,8 @@ type project struct {
 }
 
 // Init starts a project in dir, which it creates if needed. Unless dir is in a Go module, it makes one. If dir has buf files of
-// the user's, Init only adds what the plugin needs. It returns what the user does next.
+// the user's, Init only adds what the plugin needs. With names.Example, the project is a copy of that example.
+// It returns what the user does next.
 //
 // Of the existing files, it changes only a copy of options.proto and what the go command keeps: go.mod, go.sum, go.work
 // and vendor. It may be run again after a failure. It prints its commands to log.
@@ -47,19 +48,23 @@ func Init(ctx context.Context, dir string, names Names, log io.Writer) (next str
 	if dir, err = filepath.Abs(dir); err != nil {
 		return "", err
 	}
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return "", err
-	}
 	p := project{ctx, dir, log}
 	importPath, exists, err := p.importPath(names.Module)
 	if err != nil {
 		return "", err
 	}
+	if names.Example != "" {
+		return p.copyExample(examples[names.Example], importPath, exists)
+	}
+
 	files, err := names.render(importPath)
 	if err != nil {
 		return "", err
 	}
-	taken := p.checkFree(names, files)
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return "", err
+	}
+	taken := p.checkFree(files, names.schemaFile(), "gen/"+names.protoPackage())
 	if isRepeated := taken == nil && p.has("buf.yaml"); !isRepeated || names.Template != "" {
 		switch r, err := repositoryFor(dir, names.Template); {
 		case err != nil:
@@ -72,36 +77,53 @@ func Init(ctx context.Context, dir string, names Names, log io.Writer) (next str
 			return "", taken
 		}
 	}
-	if !exists {
-		if err := p.run("go", "mod", "init", importPath); err != nil {
-			return "", err
-		}
-	}
-	notes, err := p.keepBuilding(func() error { return p.start(names, files) })
+
+	files[".gitignore"] = []byte(ignoredStores + "/nats/\n")
+	notes, err := p.create(importPath, exists, files, names.schemaFile())
 	if err != nil {
 		return notes, err
 	}
 	return notes + names.next(), nil
 }
 
+// ignoredStores are the lines of .gitignore for a program's store.
+const ignoredStores = "/data/\n/data.old-*/\n"
+
+// create makes the directory, and a module unless it is in one, and starts the project there.
+func (p project) create(importPath string, inModule bool, files map[string][]byte, schema string) (string, error) {
+	if err := os.MkdirAll(p.dir, 0o755); err != nil {
+		return "", err
+	}
+	if !inModule {
+		if err := p.run("go", "mod", "init", importPath); err != nil {
+			return "", err
+		}
+	}
+	return p.keepBuilding(func() error { return p.start(files, schema) })
+}
+
 // start writes the files of a new project, and generates its code.
-func (p project) start(names Names, files map[string][]byte) (err error) {
+func (p project) start(files map[string][]byte, schema string) (err error) {
 	if files["third_party/"+options], err = p.addFold(tools); err != nil {
 		return err
 	}
-	files[".gitignore"] = []byte("/data/\n/data.old-*/\n/nats/\n")
 	if p.pluginLacks("remove_stale") {
 		files["buf.gen.yaml"] = withoutRemoveStale(files["buf.gen.yaml"])
 	}
 	if err := p.write(files); err != nil {
 		return err
 	}
-	return p.generate(names.schemaFile())
+	return p.generate(schema)
 }
 
-// importPath returns that of the directory, and whether it is in a module already.
+// importPath returns that of the directory, and whether it is in a module already. The directory may be absent.
 func (p project) importPath(name string) (importPath string, exists bool, err error) {
-	goMod, err := p.output("go", "env", "GOMOD")
+	nearest := p.dir
+	for !p.in(nearest).has(".") && nearest != filepath.Dir(nearest) {
+		nearest = filepath.Dir(nearest)
+	}
+
+	goMod, err := p.in(nearest).output("go", "env", "GOMOD")
 	if err != nil {
 		return "", false, err
 	}
@@ -111,7 +133,7 @@ func (p project) importPath(name string) (importPath string, exists bool, err er
 		}
 		return name, false, nil
 	}
-	mod, err := p.readGoFile("mod", goMod)
+	mod, err := p.in(nearest).readGoFile("mod", goMod)
 	if err != nil {
 		return "", false, err
 	}
@@ -128,8 +150,9 @@ func (p project) importPath(name string) (importPath string, exists bool, err er
 
 var notInPath = regexp.MustCompile(`[^a-z0-9]+`)
 
-// checkFree returns an error unless each file is absent or is what an earlier run wrote.
-func (p project) checkFree(names Names, files map[string][]byte) error {
+// checkFree returns an error unless each file is absent or is what an earlier run wrote. generated is the folder
+// of the schema's code.
+func (p project) checkFree(files map[string][]byte, schema, generated string) error {
 	var taken []string
 	for name, text := range files {
 		have, err := os.ReadFile(p.path(name))
@@ -137,9 +160,13 @@ func (p project) checkFree(names Names, files map[string][]byte) error {
 			taken = append(taken, name)
 		}
 	}
-	if !p.has(names.schemaFile()) { // main.go would not compile beside another package's files
+	if !p.has(schema) { // main.go would not compile beside another package's files
 		others, _ := fs.Glob(os.DirFS(p.dir), "*.go")
-		taken = append(taken, slices.DeleteFunc(append(others, "gen/"+names.protoPackage()), func(name string) bool { return name == "main.go" || !p.has(name) })...)
+		for _, name := range append(others, generated) {
+			if files[name] == nil && p.has(name) {
+				taken = append(taken, name)
+			}
+		}
 	}
 	slices.Sort(taken)
 	if len(taken) > 0 {

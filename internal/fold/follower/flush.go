@@ -32,6 +32,8 @@ type flushState struct {
 	replacedAt uint64
 }
 
+var errGoexit = errors.New("a hook ended its goroutine, as t.Fatal does")
+
 func (f *Follower) worker() {
 	defer close(f.workerDone)
 	for job := range f.work {
@@ -53,6 +55,16 @@ func (f *Follower) runHooks() machine.Input {
 	if r := retrierOf(&f.cfg); r != nil {
 		r.BeginAttempt(f.flush.attempt.failures, Asker{f})
 	}
+
+	// Nothing can undo a runtime.Goexit, and without its worker the follower can only stop.
+	returned := false
+	defer func() {
+		if !returned {
+			f.cfg.Watchdog.Worker.Stop()
+			f.post(jobEnded{machine.HooksDone{Err: errGoexit, Fatal: true}})
+		}
+	}()
+
 	extend, err := false, f.prepareInjected()
 	if err == nil && f.cfg.Deriver != nil {
 		extend, err = f.cfg.Deriver.Derive(f.ctx, f.flush.batches, f.flush.mayExtend)
@@ -63,6 +75,7 @@ func (f *Follower) runHooks() machine.Input {
 	} else if err == nil {
 		err = f.cfg.Handler.RunHooks(f.ctx, f.flush.batches)
 	}
+	returned = true
 	f.flush.hooks += time.Since(began)
 	f.cfg.Watchdog.Worker.Stop()
 	return machine.HooksDone{Err: err, Fatal: err != nil && f.cfg.Fatal(err), Transient: f.transient(err), Extend: extend}

@@ -3,8 +3,11 @@ package fold_test
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
+	"os"
 	"path/filepath"
+	"syscall"
 	"testing"
 
 	"github.com/typedfold/fold"
@@ -55,5 +58,98 @@ func TestANodeOfAnotherUserWorksThroughTheGroup(t *testing.T) {
 	for _, user := range []int{usertest.First, usertest.Second, usertest.Second, usertest.First} {
 		usertest.Mount(t, volume)
 		usertest.As(t, user, func() { testkit.Must(t, run()) })
+	}
+}
+
+// openRoutes opens a node, and writes a row.
+func openRoutes(t *testing.T, dir string, opts ...fold.Option) *fold.DB[routesv1fold.EdgeTables] {
+	t.Helper()
+	db, err := fold.Open(testkit.Context(t), nil, dir, routesv1fold.Edge, opts...)
+	testkit.Must(t, err)
+	t.Cleanup(func() { _ = db.Close() })
+
+	route := &routesv1.Route{Tenant: "acme", Domain: "a.example", Origin: "web:80"}
+	_, err = db.Tables.Route.Put(testkit.Context(t), route)
+	testkit.Must(t, err)
+	return db
+}
+
+// checkOwners checks that all in a volume belongs to First. A running node needs a moment to give a new file away.
+func checkOwners(t *testing.T, volume, when string) {
+	t.Helper()
+	var others []string
+	for ctx := testkit.Context(t); ctx.Err() == nil; {
+		others = nil
+		_ = filepath.WalkDir(volume, func(path string, _ fs.DirEntry, _ error) error {
+			info, err := os.Lstat(path) // the node may have removed it
+			if err == nil && path != volume && info.Sys().(*syscall.Stat_t).Uid != usertest.First {
+				others = append(others, path)
+			}
+			return nil
+		})
+		if len(others) == 0 {
+			return
+		}
+	}
+	t.Fatalf("%s: got files of root, want none: %q", when, others)
+}
+
+func TestACheckAsRootLeavesAllFilesToTheService(t *testing.T) {
+	usertest.NeedRoot(t)
+	for name, service := range map[string]struct {
+		starts      int
+		stopped     bool
+		rootsVolume bool
+	}{
+		"never started":               {},
+		"stopped":                     {starts: 1, stopped: true},
+		"running":                     {starts: 1},
+		"running in the second place": {starts: 2},
+		"running on a mount point":    {starts: 2, rootsVolume: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			volume := usertest.Volume(t)
+			dir := filepath.Join(volume, "state", "store")
+			if service.rootsVolume {
+				dir = volume
+				testkit.Must(t, os.Chown(volume, 0, -1))
+			}
+			opts := []fold.Option{foldtest.Shared(), fold.Overlap(), fold.Logger(slog.New(slog.DiscardHandler))}
+
+			var running *fold.DB[routesv1fold.EdgeTables]
+			reload := func() {
+				next := openRoutes(t, dir, opts...)
+				if running != nil {
+					testkit.Must(t, running.Close())
+				}
+				running = next
+			}
+			usertest.As(t, usertest.First, func() {
+				for range service.starts {
+					reload()
+				}
+				if service.stopped {
+					testkit.Must(t, running.Close())
+				}
+			})
+
+			// What an open node has on disk is what a killed one leaves.
+			check := openRoutes(t, dir, opts...)
+			_, release, err := foldhttp.NewClient(check.Status().Store.Path).Copy(testkit.Context(t))
+			testkit.Must(t, err)
+			checkOwners(t, volume, "during the check")
+			testkit.Must(t, release())
+
+			usertest.As(t, usertest.First, reload)
+			testkit.Must(t, check.Close())
+			checkOwners(t, volume, "after the check")
+
+			usertest.As(t, usertest.First, func() {
+				testkit.Must(t, running.Close())
+				if db := openRoutes(t, dir, opts...); !db.Status().Resumed {
+					t.Error("the service loaded its rows again, want it to use its store")
+				}
+			})
+		})
 	}
 }

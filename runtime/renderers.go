@@ -12,6 +12,7 @@ import (
 	"github.com/typedfold/fold/internal/fold/settle"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/internal/sys/owner"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -83,7 +84,7 @@ func (s *renderers) add(ctx context.Context, r *renderer) {
 			return
 		}
 		if s.path != "" {
-			_ = os.WriteFile(s.path, []byte("1\n"), 0o600)
+			_ = owner.WriteFile(s.path, []byte("1\n"))
 		}
 		s.awaited = false
 	})

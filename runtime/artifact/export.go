@@ -59,7 +59,7 @@ func Begin(dir string, o ExportOptions) (*Pending, error) {
 		return nil, fmt.Errorf("export to %s: %w", dir, owner.Explain(markDiskFull(err)))
 	}
 	p := &Pending{stage: s, created: o.Created}
-	if err := os.Mkdir(s.new(), 0o700); err != nil {
+	if err := owner.Mkdir(s.new()); err != nil {
 		return nil, errors.Join(p.failed(err), s.remove())
 	}
 	return p, nil

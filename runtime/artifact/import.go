@@ -230,7 +230,7 @@ func (in *importer) run(ctx context.Context, dest string, fill func(into *os.Roo
 }
 
 func (in *importer) fill(fill func(into *os.Root) error) error {
-	if err := os.Mkdir(in.stage.new(), 0o700); err != nil {
+	if err := owner.Mkdir(in.stage.new()); err != nil {
 		return err
 	}
 	into, err := os.OpenRoot(in.stage.new())
@@ -258,10 +258,12 @@ func (in *importer) take(into *os.Root, f File, write func(io.Writer) error) err
 	if err := into.MkdirAll(path.Dir(f.Path), 0o700); err != nil {
 		return err
 	}
+	owner.Inherit(filepath.Join(into.Name(), path.Dir(f.Path)))
 	file, err := into.OpenFile(f.Path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
 	}
+	owner.Inherit(filepath.Join(into.Name(), f.Path))
 	if err := write(file); err != nil {
 		return errors.Join(err, file.Close())
 	}

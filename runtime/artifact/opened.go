@@ -3,7 +3,6 @@ package artifact
 import (
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 
 	"github.com/typedfold/fold/internal/capability"
@@ -59,7 +58,7 @@ func NewScratch(parent string) (*Scratch, error) {
 	if err != nil {
 		return nil, fmt.Errorf("scratch folder: %w", err)
 	}
-	if err := os.MkdirAll(parent, 0o700); err != nil {
+	if err := owner.MkdirAll(parent); err != nil {
 		return nil, fmt.Errorf("scratch folder: %w", owner.Explain(err))
 	}
 	s, err := newStage(filepath.Join(parent, stagePrefix+"none"), nil)

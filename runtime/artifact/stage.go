@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/sys/disk"
+	"github.com/typedfold/fold/internal/sys/owner"
 )
 
 // A staging directory's name starts with stagePrefix. It contains a lock file, held by its process,
@@ -117,6 +118,7 @@ func tryStage(parent string) (*stage, error) {
 	if err != nil {
 		return nil, err
 	}
+	owner.Inherit(dir)
 	lock, err := takeLock(dir, true)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -141,6 +143,7 @@ func takeLock(stage string, wait bool) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
+	owner.Inherit(filepath.Join(stage, stageLock))
 	got, err := flock(f, wait)
 	if err == nil && got {
 		if got, err = disk.StillNamed(root, name, f); err == nil && !got {
@@ -303,6 +306,7 @@ func (s *stage) writeManifest(dir string, m *Manifest) error {
 	if err != nil {
 		return err
 	}
+	owner.Inherit(f.Name())
 	_, err = f.Write(m.raw)
 	if err == nil {
 		err = s.syncFile(f)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/store/layout"
+	"github.com/typedfold/fold/internal/sys/owner"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -186,6 +187,6 @@ func (r *StartRecord) write(h StartHistory) {
 	case h == StartHistory{}:
 		_ = os.Remove(r.path)
 	default:
-		_ = os.WriteFile(r.path, fmt.Appendf(nil, fileFormat, h.Died, 0, h.Closed), 0o600)
+		_ = owner.WriteFile(r.path, fmt.Appendf(nil, fileFormat, h.Died, 0, h.Closed))
 	}
 }

@@ -105,7 +105,7 @@ func (f *folder) head(n uint64, limit int64) ([]byte, int64, error) {
 }
 
 func (f *folder) replace(n uint64, data []byte) error {
-	if err := errors.Join(f.close(), os.MkdirAll(f.dir, 0o700), os.WriteFile(f.temporary(), data, 0o600)); err != nil {
+	if err := errors.Join(f.close(), owner.MkdirAll(f.dir), owner.WriteFile(f.temporary(), data)); err != nil {
 		_ = os.Remove(f.temporary()) // it may hold the last free space
 		return owner.Explain(err, f.dir)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/sys/jitter"
+	"github.com/typedfold/fold/internal/sys/owner"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -308,7 +309,7 @@ func (c *checker) publish() {
 	c.tracker.state.Store(s)
 	if c.record != c.saved && c.File != "" {
 		text, _ := json.Marshal(c.record) // numbers and strings always encode
-		if os.WriteFile(c.File, text, 0o600) == nil {
+		if owner.WriteFile(c.File, text) == nil {
 			c.saved = c.record
 		}
 	}

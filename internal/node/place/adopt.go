@@ -11,6 +11,7 @@ import (
 
 	"github.com/typedfold/fold/internal/capability"
 	"github.com/typedfold/fold/internal/store/layout"
+	"github.com/typedfold/fold/internal/sys/owner"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
@@ -76,7 +77,7 @@ func (p *Place) prepare(files string, a layout.Adoption) (_ *Offer, err error) {
 		}
 	}()
 	dir := offer.dir()
-	if err := os.Mkdir(dir, 0o700); err != nil {
+	if err := owner.Mkdir(dir); err != nil {
 		return nil, err
 	}
 	err = eachName(files, layout.FromArtifact.Includes, func(name string) error { return link(files, dir, name) })
@@ -89,6 +90,7 @@ func (p *Place) prepare(files string, a layout.Adoption) (_ *Offer, err error) {
 	if err != nil {
 		return nil, err
 	}
+	owner.Inherit(f.Name())
 	_, err = f.Write(text)
 	return offer, errors.Join(err, f.Sync(), f.Close(), syncDir(dir))
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/store/rowfile"
 	"github.com/typedfold/fold/internal/sys/disk"
+	"github.com/typedfold/fold/internal/sys/owner"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -120,6 +121,7 @@ func (d Dir) lock() (_ io.Closer, err error) {
 		if path, err = disk.RealPath(path); err != nil {
 			return nil, err
 		}
+		defer owner.Creating(filepath.Join(path, "LOCK"))()
 	}
 	lock, err := pebble.LockDirectory(path, d.fs)
 	if err != nil && !errors.As(err, new(*fs.PathError)) {
@@ -138,7 +140,7 @@ func (d Dir) makeRoom() error {
 }
 
 func (d Dir) move(files layout.Handling) error {
-	if err := errors.Join(d.fs.MkdirAll(d.Aside(), 0o700), d.sync(d.path)); err != nil {
+	if err := errors.Join(d.makeAside(), d.sync(d.path)); err != nil {
 		return err
 	}
 	names, err := d.fs.List(d.path)
@@ -156,13 +158,22 @@ func (d Dir) move(files layout.Handling) error {
 	return errors.Join(d.sync(d.Aside()), d.sync(d.path))
 }
 
+func (d Dir) makeAside() error {
+	if d.onDisk() {
+		defer owner.Inherit(d.Aside())
+	}
+	return d.fs.MkdirAll(d.Aside(), 0o700)
+}
+
 func (d Dir) join(name string) string { return d.fs.PathJoin(d.path, name) }
 
 func (d Dir) onDisk() bool { return vfs.Root(d.fs) == vfs.Default }
 
+// makePrivate lets only the store's owner read a new file.
 func (d Dir) makePrivate(path string) {
 	if d.onDisk() {
 		_ = os.Chmod(path, 0o600) // some file systems have no modes
+		owner.Inherit(path)
 	}
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/sys/disk"
+	"github.com/typedfold/fold/internal/sys/owner"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -68,6 +69,7 @@ func hasStore(dir string) bool {
 
 // lockFile locks a file, which it creates. It returns store.ErrLocked if another has it.
 func lockFile(dir, name string) (io.Closer, error) {
+	defer owner.Creating(filepath.Join(dir, name))()
 	f, err := os.OpenFile(filepath.Join(dir, name), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, err
@@ -182,7 +184,7 @@ func eachName(dir string, match func(name string) bool, f func(name string) erro
 func link(fromDir, toDir, name string) error {
 	from, to := filepath.Join(fromDir, name), filepath.Join(toDir, name)
 	if info, err := os.Stat(from); err == nil && info.IsDir() {
-		if err := os.Mkdir(to, 0o700); err != nil {
+		if err := owner.Mkdir(to); err != nil {
 			return err
 		}
 		return errors.Join(eachName(from, nil, func(name string) error { return link(from, to, name) }), syncDir(to))
@@ -203,6 +205,7 @@ func copyFile(fromDir, toDir, name string) error {
 	if err != nil {
 		return err
 	}
+	owner.Inherit(to.Name())
 	_, err = io.Copy(to, from)
 	return errors.Join(err, to.Sync(), to.Close())
 }
@@ -216,7 +219,11 @@ func makeDir(dir string) error {
 	if err := makeDir(parent); err != nil {
 		return err
 	}
-	return errors.Join(os.MkdirAll(dir, 0o700), syncDir(parent))
+
+	created := owner.Creating(dir)
+	err := os.MkdirAll(dir, 0o700)
+	created()
+	return errors.Join(err, syncDir(parent))
 }
 
 func syncDir(dir string) error { return Dir{fs: vfs.Default}.sync(dir) }

@@ -33,7 +33,6 @@ const (
 func Take(ctx context.Context, dir string, beside bool, o Options) (*Place, error) {
 	p := &Place{Path: dir, home: dir, opts: o, kept: map[string]layout.Copy{}}
 	p.offers, p.opened = make(chan *Offer), make(chan struct{})
-	p.warnOfRoot()
 	switch {
 	case o.Store.InMemory:
 		return p, nil

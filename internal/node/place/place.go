@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"io"
+	"io/fs"
 	"log/slog"
+	"os"
 	"path/filepath"
 
 	"github.com/typedfold/fold/internal/capability"
@@ -77,6 +79,7 @@ func (p *Place) OpenStore(ctx context.Context) (store.Store, error) {
 		}
 	}
 	p.store = s
+	p.warnOfRoot()
 	p.acceptOffers(s)
 	if p.inUse == nil {
 		return s, nil
@@ -84,12 +87,22 @@ func (p *Place) OpenStore(ctx context.Context) (store.Store, error) {
 	return placedStore{s, p}, nil
 }
 
-// warnOfRoot warns if root is about to write to the store of another user. A program may do that on purpose.
+// warnOfRoot warns if root can't give its files to the store's owner, as without CAP_CHOWN. It judges by the file of
+// options, which Pebble writes at each open.
 func (p *Place) warnOfRoot() {
 	if owner.Self() != owner.Root || !p.writesFiles() {
 		return
 	}
-	if user, other := owner.Other(filepath.Join(p.home, layout.OriginFile)); other {
+	user, other := owner.OfStore(p.home)
+	if !other {
+		return
+	}
+
+	names, _ := fs.Glob(os.DirFS(p.Path), "OPTIONS-*") // in ascending order
+	if len(names) == 0 {
+		return
+	}
+	if _, given := owner.Other(filepath.Join(p.Path, names[len(names)-1])); !given {
 		p.opts.Logger.Warn("fold: root is writing to the store of another user, who can't open the new files",
 			"dir", p.home, "owner", user.String(),
 			"hint", "before that user starts a node, give them back with chown -R")

@@ -12,6 +12,7 @@ import (
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/store/progress"
 	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/internal/sys/owner"
 	"github.com/typedfold/fold/internal/sys/unixsock"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
@@ -161,7 +162,7 @@ func copyOrigin(from, to string) error {
 	}
 	defer func() { _ = scratch.Remove() }() // the next copy removes a leftover
 	data := filepath.Join(scratch.Dir(), artifact.DataName)
-	err = os.Mkdir(data, 0o700)
+	err = owner.Mkdir(data)
 	for _, name := range layout.CopiedIfDamaged.Names() {
 		err = errors.Join(err, copyFile(from, data, name))
 	}
@@ -181,7 +182,7 @@ func linkExport(export, dir string) error {
 	if err != nil {
 		return err
 	}
-	if err := os.Mkdir(filepath.Join(dir, artifact.DataName), 0o700); err != nil {
+	if err := owner.Mkdir(filepath.Join(dir, artifact.DataName)); err != nil {
 		return err
 	}
 	for _, f := range m.Files {
@@ -199,7 +200,7 @@ func copyJournal(from, to string) error {
 	if errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
-	if err = errors.Join(err, os.Mkdir(to, 0o700)); err != nil {
+	if err = errors.Join(err, owner.Mkdir(to)); err != nil {
 		return err
 	}
 	for _, s := range slices.Backward(segments) {

@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"strings"
 
+	"github.com/typedfold/fold/internal/sys/owner"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -170,8 +171,8 @@ func consumerFile(s store.Store) (path, owner string) {
 // SaveConsumer records the name of the store's consumer.
 func SaveConsumer(s store.Store, name string) {
 	if s != nil && name != "" {
-		if path, owner := consumerFile(s); path != "" {
-			_ = os.WriteFile(path, []byte(name+"\n"+owner), 0o600)
+		if path, id := consumerFile(s); path != "" {
+			_ = owner.WriteFile(path, []byte(name+"\n"+id))
 		}
 	}
 }
@@ -205,7 +206,7 @@ func SaveEmpty(s store.Store, dir MarkDir, empty bool) {
 	if dir != nil {
 		_ = dir.Set(emptyName, empty)
 	} else if empty {
-		_ = os.WriteFile(emptyFile(s), nil, 0o600)
+		_ = owner.WriteFile(emptyFile(s), nil)
 	} else {
 		_ = os.Remove(emptyFile(s))
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/store/layout"
+	"github.com/typedfold/fold/internal/sys/owner"
 )
 
 const (
@@ -87,7 +88,7 @@ func (m *Meter) Set(done uint64) {
 	}
 	if m.Dir != "" {
 		text, _ := json.Marshal(s) // of numbers and strings
-		if temp := file(m.Dir) + ".tmp"; os.WriteFile(temp, text, 0o600) == nil {
+		if temp := file(m.Dir) + ".tmp"; owner.WriteFile(temp, text) == nil {
 			_ = os.Rename(temp, file(m.Dir)) // the log has the same
 		}
 	}

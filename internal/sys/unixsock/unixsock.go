@@ -49,6 +49,7 @@ func Listen(ctx context.Context, path string) (net.Listener, error) {
 	if err != nil {
 		return nil, errors.Join(err, l.Close())
 	}
+	owner.Inherit(path)
 	return l, nil
 }
 

@@ -155,7 +155,7 @@ func (d *disk) restoreBallast() error {
 	if u, err := d.fs.GetDiskUsage(d.dir); err != nil || u.AvailBytes < d.minFree+2*d.ballast {
 		return nil
 	}
-	f, err := d.fs.Create(d.ballastPath(), vfs.WriteCategoryUnspecified)
+	f, err := privateFS{d.fs}.Create(d.ballastPath(), vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return fmt.Errorf("ballast: %w", err)
 	}

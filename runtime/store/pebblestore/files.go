@@ -7,6 +7,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/typedfold/fold/internal/sys/owner"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -16,17 +17,33 @@ const (
 )
 
 // privateFS creates files and directories that only their owner can read. Pebble has no option for their modes.
+// If root creates them, that owner is the store's.
 type privateFS struct{ vfs.FS }
 
 func (f privateFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
 	file, err := f.FS.Create(name, c)
 	if err == nil && vfs.Root(f.FS) == vfs.Default {
 		_ = os.Chmod(name, fileMode) // some file systems have no modes
+		owner.Inherit(name)
 	}
 	return file, err
 }
 
-func (f privateFS) MkdirAll(dir string, _ os.FileMode) error { return f.FS.MkdirAll(dir, dirMode) }
+func (f privateFS) MkdirAll(dir string, _ os.FileMode) error {
+	err := f.FS.MkdirAll(dir, dirMode)
+	if err == nil && vfs.Root(f.FS) == vfs.Default {
+		owner.Inherit(dir)
+	}
+	return err
+}
+
+// creating is owner.Creating on the operating system's file system, and does nothing on another.
+func creating(fsys vfs.FS, path string) (created func()) {
+	if vfs.Root(fsys) != vfs.Default {
+		return func() {}
+	}
+	return owner.Creating(path)
+}
 
 // Unwrap returns the underlying file system.
 func (f privateFS) Unwrap() vfs.FS { return f.FS }

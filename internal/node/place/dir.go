@@ -121,7 +121,7 @@ func (d Dir) lock() (_ io.Closer, err error) {
 		if path, err = disk.RealPath(path); err != nil {
 			return nil, err
 		}
-		defer owner.Creating(filepath.Join(path, "LOCK"))()
+		owner.PrepareLock(filepath.Join(path, "LOCK"))
 	}
 	lock, err := pebble.LockDirectory(path, d.fs)
 	if err != nil && !errors.As(err, new(*fs.PathError)) {
@@ -160,7 +160,7 @@ func (d Dir) move(files layout.Handling) error {
 
 func (d Dir) makeAside() error {
 	if d.onDisk() {
-		defer owner.Inherit(d.Aside())
+		return owner.MkdirAll(d.Aside())
 	}
 	return d.fs.MkdirAll(d.Aside(), 0o700)
 }

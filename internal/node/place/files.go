@@ -69,7 +69,7 @@ func hasStore(dir string) bool {
 
 // lockFile locks a file, which it creates. It returns store.ErrLocked if another has it.
 func lockFile(dir, name string) (io.Closer, error) {
-	defer owner.Creating(filepath.Join(dir, name))()
+	owner.PrepareLock(filepath.Join(dir, name))
 	f, err := os.OpenFile(filepath.Join(dir, name), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, err
@@ -219,11 +219,8 @@ func makeDir(dir string) error {
 	if err := makeDir(parent); err != nil {
 		return err
 	}
-
-	created := owner.Creating(dir)
-	err := os.MkdirAll(dir, 0o700)
-	created()
-	return errors.Join(err, syncDir(parent))
+	owner.PrepareFolder(dir)
+	return errors.Join(os.MkdirAll(dir, 0o700), syncDir(parent))
 }
 
 func syncDir(dir string) error { return Dir{fs: vfs.Default}.sync(dir) }

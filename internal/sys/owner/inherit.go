@@ -28,27 +28,74 @@ func Inherit(path string) {
 	}
 }
 
-// Creating is Inherit for a store's directory, the folders above it, and its lock files. Where there is no store yet,
-// they go to the owner of their folder. Call it before path is created, and its result afterwards. A path that exists
-// keeps its owner.
-func Creating(path string) (created func()) {
+// PrepareFolder creates a store's missing directory, or a folder above it, if root is to give it away. Where there is
+// no store yet, it goes to the owner of its folder. The caller then creates it as usual, which reports any error.
+func PrepareFolder(path string) { prepare(path, true) }
+
+// PrepareLock is PrepareFolder for a store's lock file.
+func PrepareLock(path string) { prepare(path, false) }
+
+// Inherits reports whether Inherit would give path away.
+func Inherits(path string) bool {
+	if Self() != Root {
+		return false
+	}
+
+	dir, ok := storeOf(absolute(path))
+	if ok {
+		_, ok = OfStore(dir)
+	}
+	return ok
+}
+
+// prepare creates path under another name first, so that a kill leaves nothing of root's in the way.
+func prepare(path string, isFolder bool) {
 	if Self() != Root || !isMissing(path) {
-		return func() {}
+		return
 	}
 
 	path = absolute(path)
-	return func() {
-		if dir, ok := storeOf(path); ok {
-			giveLike(dir, storeLock, path)
-		} else {
-			giveLike(filepath.Dir(path), ".", path)
-		}
+	folder := filepath.Dir(path)
+	dir, model := folder, "."
+	if store, ok := storeOf(path); ok {
+		dir, model = store, storeLock
+	}
+	if _, other := Other(filepath.Join(dir, model)); !other {
+		return
+	}
+
+	temp, err := createTemp(folder, isFolder)
+	if err != nil {
+		return
+	}
+	defer os.Remove(temp)
+
+	giveLike(dir, model, temp)
+	if isFolder {
+		_ = os.Rename(temp, path)
+	} else {
+		_ = os.Link(temp, path) // a rename could replace a lock that is held
 	}
 }
 
-// WriteFile is os.WriteFile with mode 0600, and Inherit.
+func createTemp(dir string, isFolder bool) (string, error) {
+	const pattern = ".new-*"
+	if isFolder {
+		return os.MkdirTemp(dir, pattern)
+	}
+
+	f, err := os.CreateTemp(dir, pattern)
+	if err != nil {
+		return "", err
+	}
+	return f.Name(), f.Close()
+}
+
+// WriteFile is os.WriteFile with mode 0600. A new file is inherited.
 func WriteFile(path string, data []byte) error {
-	defer Inherit(path) // a write that fails may leave the file
+	if Inherits(path) {
+		prepare(path, false)
+	}
 	return os.WriteFile(path, data, 0o600)
 }
 
@@ -61,7 +108,7 @@ func Mkdir(path string) error {
 	return err
 }
 
-// MkdirAll is os.MkdirAll with mode 0700, and Inherit for each new folder.
+// MkdirAll is os.MkdirAll with mode 0700. Each new folder is inherited.
 func MkdirAll(path string) error {
 	if Self() != Root || !isMissing(path) {
 		return os.MkdirAll(path, 0o700)
@@ -73,7 +120,9 @@ func MkdirAll(path string) error {
 		}
 	}
 
-	defer Inherit(path)
+	if Inherits(path) {
+		prepare(path, true)
+	}
 	return os.MkdirAll(path, 0o700)
 }
 
@@ -88,7 +137,7 @@ func storeOf(path string) (dir string, ok bool) {
 			return "", false
 		}
 
-		if lock := filepath.Join(dir, storeLock); lock != path && !isMissing(lock) {
+		if !isMissing(filepath.Join(dir, storeLock)) {
 			return dir, true
 		}
 		if inodeOf(info).user == Root || dir == filepath.Dir(dir) {
@@ -119,10 +168,8 @@ func giveLike(dir, model, path string) {
 		return
 	}
 
-	// A socket can't be opened, and closing Pebble's lock file would release this process's lock on it.
 	heir := &Heir{User: inodeOf(like).user, group: inodeOf(like).group}
-	isLock := filepath.Base(name) == storeLock && info.Mode().IsRegular() && inodeOf(info).links == 1
-	if isLock || info.Mode().Type() == fs.ModeSocket {
+	if info.Mode().Type() == fs.ModeSocket { // which can't be opened
 		err = root.Lchown(name, int(heir.User), heir.group)
 	} else {
 		err = heir.give(root, name, false)

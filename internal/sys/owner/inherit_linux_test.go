@@ -33,7 +33,7 @@ func TestNewFilesGoToTheOwnerOfTheLockFile(t *testing.T) {
 	for _, user := range []int{usertest.First, usertest.Second, int(Root)} {
 		dir := newStore(t, user)
 		testkit.Must(t, errors.Join(MkdirAll(dir+"/a/b"), WriteFile(dir+"/a/b/file", nil)))
-		Creating(dir + "/" + storeLock)()
+		PrepareLock(dir + "/" + storeLock)
 		wantOwner(t, user, dir+"/a", dir+"/a/b", dir+"/a/b/file", dir+"/"+storeLock)
 	}
 }
@@ -45,6 +45,7 @@ func TestRootKeepsItsFilesOutsideAStore(t *testing.T) {
 
 	for _, path := range []string{home + "/backup", tmp + "/backup", dir + "/private/backup"} {
 		testkit.Must(t, WriteFile(path, nil))
+		Inherit(path)
 		wantOwner(t, int(Root), path)
 	}
 }
@@ -57,6 +58,7 @@ func TestNothingIsInheritedThroughALink(t *testing.T) {
 
 	for _, name := range []string{"soft", "hard", "folder/c"} {
 		testkit.Must(t, WriteFile(filepath.Join(dir, name), nil))
+		Inherit(filepath.Join(dir, name))
 	}
 	wantOwner(t, int(Root), outside+"/a", outside+"/b", outside+"/c")
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io"
 	"os"
+	"strings"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -21,6 +22,10 @@ const (
 type privateFS struct{ vfs.FS }
 
 func (f privateFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	if strings.HasSuffix(name, ".log") && vfs.Root(f.FS) == vfs.Default && owner.Inherits(name) {
+		return f.createRenamed(name, c)
+	}
+
 	file, err := f.FS.Create(name, c)
 	if err == nil && vfs.Root(f.FS) == vfs.Default {
 		_ = os.Chmod(name, fileMode) // some file systems have no modes
@@ -29,20 +34,27 @@ func (f privateFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error
 	return file, err
 }
 
+// createRenamed gives a file its owner before its name. Pebble reads each write-ahead log at a start, so one that a
+// killed process has left to root would keep the store's owner from opening it.
+func (f privateFS) createRenamed(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+	temp := f.PathJoin(f.PathDir(name), ".new-wal")
+	file, err := f.Create(temp, c)
+	if err != nil {
+		return nil, err
+	}
+
+	if err := f.Rename(temp, name); err != nil {
+		return nil, errors.Join(err, file.Close())
+	}
+	return file, nil
+}
+
 func (f privateFS) MkdirAll(dir string, _ os.FileMode) error {
 	err := f.FS.MkdirAll(dir, dirMode)
 	if err == nil && vfs.Root(f.FS) == vfs.Default {
 		owner.Inherit(dir)
 	}
 	return err
-}
-
-// creating is owner.Creating on the operating system's file system, and does nothing on another.
-func creating(fsys vfs.FS, path string) (created func()) {
-	if vfs.Root(fsys) != vfs.Default {
-		return func() {}
-	}
-	return owner.Creating(path)
 }
 
 // Unwrap returns the underlying file system.

@@ -11,6 +11,7 @@ import (
 // filterEntries has what a SystemCallFilter needs for each direct system call of the product.
 // `systemd-analyze syscall-filter` lists the groups.
 var filterEntries = map[string]string{
+	"Access":      "@system-service",
 	"FcntlFlock":  "@system-service",
 	"Flock":       "@system-service",
 	"Madvise":     "@system-service",

@@ -123,7 +123,15 @@ func (t *table) noteChurn(l *eventLink, old *rowcodec.Row, unmarked bool) {
 	t.churn.hasNotes = true
 	t.churn.Note(update, func() bool {
 		same := bytes.Equal(old.Value, u.Value) && old.ContentType == u.ContentType
-		return u.Rejected || !same && !t.SameButStatus(&kv.Update{Value: old.Value, ContentType: old.ContentType}, u)
+		if u.Rejected || same {
+			return u.Rejected
+		}
+
+		before := &kv.Update{Value: old.Value, ContentType: old.ContentType}
+		if t.HasStatus() {
+			return !t.SameButStatus(before, u)
+		}
+		return !t.Reordered(before, u)
 	})
 }
 

@@ -292,7 +292,7 @@ func (r *reconciler) digest(row proto.Message) reconcile.Digest {
 	if row == nil {
 		return reconcile.Gone
 	}
-	b, err := proto.MarshalOptions{Deterministic: true, AllowPartial: true}.Marshal(row)
+	b, err := proto.MarshalOptions{Deterministic: true, AllowPartial: true}.Marshal(r.t.Normalized(row))
 	if err != nil {
 		return reconcile.Unknown
 	}

@@ -26,7 +26,8 @@ const (
 	KeySegment
 	// KeyNotCanonical means that a token can be parsed, but is not in canonical form.
 	KeyNotCanonical
-	// KeyFieldUnset means that a key field with presence is not set.
+	// KeyFieldUnset means that a key field with presence is not set. Readers take an unset scalar for zero, if
+	// that is what the key has.
 	KeyFieldUnset
 	// KeyTooLong means that the key exceeds the server's limit for a subject.
 	KeyTooLong

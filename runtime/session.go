@@ -308,9 +308,7 @@ func ownerOf(tables []*codec, u *kv.Update) string {
 func sameOwnedRow(tables []*codec, a, b *kv.Update) bool {
 	for _, c := range tables {
 		if c.Schema.Matches(a.Key) {
-			rowA, errA := c.DecodeNew(a.Value, a.ContentType)
-			rowB, errB := c.DecodeNew(b.Value, b.ContentType)
-			return errA == nil && errB == nil && proto.Equal(rowA, rowB)
+			return c.EqualValues(a, b)
 		}
 	}
 	return false

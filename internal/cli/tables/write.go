@@ -40,6 +40,7 @@ func (t *Table) encode(m proto.Message, keyOnly map[string]string, v runtime.Val
 }
 
 // Patch returns what a generated writer's Mutate would send to make old read as m. It keeps what the schema lacks.
+// If old reads as m already, it keeps its bytes.
 func (t *Table) Patch(old *kv.Update, m proto.Message) (kv.BatchOp, error) {
 	r := recorder{old: old}
 	_, err := t.writer(&r, t).Mutate(context.Background(), natsKey(old.Key), func(current proto.Message, _ bool) (proto.Message, error) {
@@ -49,6 +50,12 @@ func (t *Table) Patch(old *kv.Update, m proto.Message) (kv.BatchOp, error) {
 		}
 		return current, err
 	})
+
+	// Equal messages can have different bytes, as in the order of a map.
+	patched := &kv.Update{Value: r.op.Value, ContentType: r.op.Put.ContentType}
+	if err == nil && patched.ContentType == old.ContentType && t.Codec.EqualValues(old, patched) {
+		r.op.Value = old.Value
+	}
 	return r.op, err
 }
 

@@ -52,7 +52,7 @@ func newField(t *schema.Table, in *schema.IndexField, paths *rowcodec.Paths) fie
 	}
 	f.slots = paths.AddField(in.Path, in.Enc)
 	for i, fd := range in.Path {
-		if fd.HasPresence() && i >= f.filled {
+		if fd.HasPresence() && i >= f.filled && !rowcodec.ReadsUnsetAsZero(t, in.Path[:i+1]) {
 			f.present = append(f.present, paths.Add(in.Path[:i+1]))
 		}
 	}

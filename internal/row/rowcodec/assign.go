@@ -15,9 +15,15 @@ const unclearElement = "an element has fields that the schema lacks, and it is u
 
 // Assign gives dst the fields of src. It changes nested messages in place, so that they keep their unknown fields, and
 // Mutate finds the JSON that each was read from. dst may then share parts of src. Its refusal is a *PathError.
-func Assign(dst, src protoreflect.Message) error {
+func Assign(dst, src protoreflect.Message) error { return assign(dst, src, 0) }
+
+// assign is Assign for messages that are inside depth Anys.
+func assign(dst, src protoreflect.Message, depth int) error {
 	if unknown := src.GetUnknown(); len(unknown) > 0 {
 		dst.SetUnknown(unknown)
+	}
+	if done, err := assignAny(dst, src, depth); done {
+		return err
 	}
 	for fd := range dst.Range {
 		if !src.Has(fd) {
@@ -30,11 +36,11 @@ func Assign(dst, src protoreflect.Message) error {
 		case !dst.Has(fd) || fd.Message() == nil || fd.IsMap() && fd.MapValue().Message() == nil:
 			dst.Set(fd, v)
 		case fd.IsMap():
-			err = assignMap(dst.Mutable(fd).Map(), v.Map())
+			err = assignMap(dst.Mutable(fd).Map(), v.Map(), depth)
 		case fd.IsList():
-			err = assignList(fd, dst.Mutable(fd).List(), v.List())
+			err = assignList(fd, dst.Mutable(fd).List(), v.List(), depth)
 		default:
-			err = Assign(dst.Mutable(fd).Message(), v.Message())
+			err = assign(dst.Mutable(fd).Message(), v.Message(), depth)
 		}
 		if err != nil {
 			return err
@@ -43,14 +49,14 @@ func Assign(dst, src protoreflect.Message) error {
 	return nil
 }
 
-func assignMap(dst, src protoreflect.Map) error {
+func assignMap(dst, src protoreflect.Map, depth int) error {
 	for k := range dst.Range {
 		if !src.Has(k) {
 			dst.Clear(k)
 		}
 	}
 	for k, v := range src.Range {
-		if err := Assign(dst.Mutable(k).Message(), v.Message()); err != nil {
+		if err := assign(dst.Mutable(k).Message(), v.Message(), depth); err != nil {
 			return err
 		}
 	}
@@ -60,28 +66,30 @@ func assignMap(dst, src protoreflect.Map) error {
 // element is a message in a list.
 type element struct {
 	protoreflect.Message
-	index int
-	known string   // the encoding of the fields that the schema has
-	pair  *element // the same element in the other list, or nil
+	index  int
+	fields protoreflect.Message // a normalized copy, with only the fields that the schema has
+	known  string               // its encoding
+	pair   *element             // the same element in the other list, or nil
 }
 
-func elementsOf(list protoreflect.List) ([]*element, error) {
+func elementsOf(list protoreflect.List, depth int) ([]*element, error) {
 	elements := make([]*element, list.Len())
-	marshal := proto.MarshalOptions{Deterministic: true, AllowPartial: true}.Marshal
+	discard := proto.UnmarshalOptions{DiscardUnknown: true, AllowPartial: true}
 	for i := range elements {
 		m := list.Get(i).Message()
 		known := m.New().Interface()
-		b, err := marshal(m.Interface())
+		b, err := marshalStable(m.Interface())
 		if err == nil {
-			err = proto.UnmarshalOptions{DiscardUnknown: true, AllowPartial: true}.Unmarshal(b, known)
+			err = discard.Unmarshal(b, known)
 		}
 		if err == nil {
-			b, err = marshal(known)
+			normalize(known.ProtoReflect(), discard, depth)
+			b, err = marshalStable(known)
 		}
 		if err != nil {
 			return nil, err
 		}
-		elements[i] = &element{Message: m, index: i, known: string(b)}
+		elements[i] = &element{Message: m, index: i, fields: known.ProtoReflect(), known: string(b)}
 	}
 	return elements, nil
 }
@@ -92,12 +100,12 @@ func unpaired(elements []*element) []*element {
 
 // assignList keeps each element of dst that clearly continues in src. The others are replaced, which Mutate refuses if that
 // could misplace a JSON member.
-func assignList(fd protoreflect.FieldDescriptor, dst, src protoreflect.List) error {
-	old, err := elementsOf(dst)
+func assignList(fd protoreflect.FieldDescriptor, dst, src protoreflect.List, depth int) error {
+	old, err := elementsOf(dst, depth)
 	if err != nil {
 		return err
 	}
-	wanted, err := elementsOf(src)
+	wanted, err := elementsOf(src, depth)
 	if err != nil {
 		return err
 	}
@@ -115,7 +123,7 @@ func assignList(fd protoreflect.FieldDescriptor, dst, src protoreflect.List) err
 		m := e.Message
 		if e.pair != nil {
 			m = e.pair.Message
-			if err := Assign(m, e.Message); err != nil {
+			if err := assign(m, e.Message, depth); err != nil {
 				return err
 			}
 		}
@@ -166,8 +174,8 @@ func mostSimilar(e *element, candidates []*element) (best *element) {
 	most := -1
 	for _, c := range candidates {
 		common := 0
-		for fd, v := range e.Range {
-			if v.Equal(c.Get(fd)) {
+		for fd, v := range e.fields.Range {
+			if v.Equal(c.fields.Get(fd)) {
 				common++
 			}
 		}

@@ -167,6 +167,7 @@ func (e *Edit) verify(m proto.Message) error {
 	if err := s.decodeAs(s.all[0], e.out, read); err != nil {
 		return fmt.Errorf("the changed value can't be read: %w", err)
 	}
+	s.setZeroKeys(read)
 	for _, path := range s.filled {
 		from, to := m.ProtoReflect(), read.ProtoReflect()
 		for _, fd := range path[:len(path)-1] {

@@ -34,9 +34,14 @@ const rowFields = `string id = 1; string display_name = 2; int64 n = 3; optional
 
 // tableOf compiles a table of bucket b under BIND_FILL.
 func tableOf(t testing.TB, options, fields string) *Table {
-	text := fmt.Sprintf(`syntax = "proto3"; import "fold/v1/options.proto"; import "google/protobuf/any.proto";
+	return tableIn(t, `syntax = "proto3";`, "bind: BIND_FILL "+options, fields)
+}
+
+// tableIn compiles a table of bucket b in a file that begins with head.
+func tableIn(t testing.TB, head, options, fields string) *Table {
+	text := fmt.Sprintf(head+` import "fold/v1/options.proto"; import "google/protobuf/any.proto";
 		import "google/protobuf/struct.proto"; import "google/protobuf/timestamp.proto"; import "google/protobuf/wrappers.proto";
-		message Row { option (fold.v1.table) = {bucket: "b" bind: BIND_FILL %s}; %s }`, options, fields)
+		message Row { option (fold.v1.table) = {bucket: "b" %s}; %s }`, options, fields)
 	resolver := protocompile.ResolverFunc(func(name string) (protocompile.SearchResult, error) {
 		if file, err := protoregistry.GlobalFiles.FindFileByPath(name); err == nil {
 			return protocompile.SearchResult{Desc: file}, nil

@@ -21,7 +21,7 @@ func (c *Table) Replace(old *kv.Update, wanted []byte) (value []byte, same bool,
 	}
 	c.copyFilled(want.ProtoReflect(), m.ProtoReflect())
 	c.copyStatus(want, m)
-	if proto.Equal(m, want) {
+	if c.Equal(m, want) {
 		return nil, true, nil
 	}
 	keeps := len(c.StatusIn(m)) > 0 || hasUnknown(m.ProtoReflect())
@@ -36,7 +36,7 @@ func (c *Table) Replace(old *kv.Update, wanted []byte) (value []byte, same bool,
 	if err != nil {
 		return nil, false, err
 	}
-	if proto.Equal(m, before) {
+	if c.Equal(m, before) {
 		return nil, true, nil
 	}
 	edit.assigned = true

@@ -106,7 +106,7 @@ func (c *Table) SameButStatus(a, b *kv.Update) bool {
 	c.copyFilled(y.ProtoReflect(), x.ProtoReflect())
 	c.copyStatus(x, y)
 	c.copyStatus(y, x) // for the empty messages that only x has
-	return proto.Equal(x, y)
+	return c.Equal(x, y)
 }
 
 // SameMembers is for two values of which SameButStatus is true. It reports whether they also agree in the JSON members that the
@@ -149,7 +149,7 @@ func (c *Table) WithStatusOf(u, from *kv.Update) (value []byte, contentType stri
 		return nil, "", err
 	}
 	c.copyStatus(m, status)
-	if proto.Equal(m, before) {
+	if c.Equal(m, before) {
 		return u.Value, u.ContentType, nil
 	}
 	if err := c.codecs.unknownEnumName(status); err != nil {

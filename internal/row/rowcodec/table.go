@@ -73,7 +73,9 @@ func (c *Table) New() proto.Message { return c.codecs.binary.New() }
 func (c *Table) DecodeNew(value []byte, contentType string) (proto.Message, error) {
 	m := c.New()
 	if codec, sure := c.codecs.chosen(contentType); sure && codec == foldv1.Codec_CODEC_PROTO {
-		return m, c.codecs.binary.Merge(value, m)
+		err := c.codecs.binary.Merge(value, m)
+		c.codecs.setZeroKeys(m)
+		return m, err
 	}
 	return m, c.Decode(value, contentType, m)
 }
@@ -81,9 +83,12 @@ func (c *Table) DecodeNew(value []byte, contentType string) (proto.Message, erro
 // Fills reports whether values get their key fields from the key.
 func (c *Table) Fills() bool { return c.Schema.Bind == foldv1.Bind_BIND_FILL && c.Schema.Bound() }
 
-// Decode resets dst and decodes a value into it. It does not fill key fields, and does not retain value.
+// Decode resets dst and decodes a value into it. It does not fill key fields from the key, and does not retain
+// value.
 func (c *Table) Decode(value []byte, contentType string, dst proto.Message) error {
-	return c.codecs.decode(value, contentType, dst)
+	err := c.codecs.decode(value, contentType, dst)
+	c.codecs.setZeroKeys(dst)
+	return err
 }
 
 // IsProto reports whether a value with this header is first read as binary protobuf.
@@ -100,6 +105,10 @@ func (c *Table) Encode(m proto.Message) ([]byte, error) {
 	value, err := c.codecs.encode(c.withoutFilled(m))
 	if err != nil {
 		return nil, cmp.Or(findInvalidText(m), err)
+	}
+
+	if c.Schema.Codec == foldv1.Codec_CODEC_PROTO && (!c.codecs.flat || len(m.ProtoReflect().GetUnknown()) > 0) {
+		moveUnknownFirst(value, c.Message.Descriptor())
 	}
 	return value, nil
 }

@@ -43,6 +43,14 @@ type codecs struct {
 	untyped bool
 	// noEnums is true if the message is known to contain no enum.
 	noEnums bool
+	// hasAny is true if the message can contain a google.protobuf.Any.
+	hasAny bool
+	// hasMap is true if the message can contain a map, also inside an Any.
+	hasMap bool
+	// flat is true if the message is known to contain no other message.
+	flat bool
+	// zeroKeys are the key fields that are read as zero if they are unset.
+	zeroKeys []zeroKey
 	// hasSecrets reports whether the message can hold a field with debug_redact.
 	hasSecrets func() bool
 	// filled are the paths of the fields that the key fills.
@@ -87,6 +95,10 @@ func compileCodecs(t *schema.Table, mt protoreflect.MessageType) codecs {
 	}
 	s.hasSecrets = lazySecrets(md)
 	s.noEnums = !mayContain(md, hasEnum, map[protoreflect.FullName]bool{})
+	s.hasAny = mayContain(md, isAny, map[protoreflect.FullName]bool{})
+	s.hasMap = mayContain(md, protoreflect.MessageDescriptor.IsMapEntry, map[protoreflect.FullName]bool{})
+	s.flat = !hasMessageField(md)
+	s.zeroKeys = zeroKeysOf(t)
 	return s
 }
 

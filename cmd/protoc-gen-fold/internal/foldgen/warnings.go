@@ -30,7 +30,7 @@ func Warnings(req *pluginpb.CodeGeneratorRequest) (texts []string) {
 	files, tables := generatedTables(req)
 	for _, t := range tables {
 		texts = append(texts, secretsInKey(t)...)
-		texts = append(texts, unsetBools(t)...)
+		texts = append(texts, unsetInIndexes(t)...)
 	}
 	if len(tables) > 0 {
 		texts = append(texts, oldOptions(files)...)
@@ -171,33 +171,63 @@ func secretsInKey(t compiled) (texts []string) {
 	return texts
 }
 
-// unsetBools warns of each indexed bool that has presence only because of its file's edition. Writers seldom set a
-// bool to false, so a lookup of false would miss most rows.
-func unsetBools(t compiled) (texts []string) {
-	const hint = "give the field [features.field_presence = IMPLICIT] to index unset as false, " +
-		"or EXPLICIT to leave those rows out"
+// unsetInIndexes warns of each indexed field that has presence only because of its file's edition. Writers seldom set a
+// field to its zero value, and proto3 did not store one, so the index would miss or misplace those rows.
+func unsetInIndexes(t compiled) (texts []string) {
 	for _, ix := range t.Indexes {
-		for _, f := range ix.Fields {
+		warn := func(f *schema.IndexField, effect string) {
 			fd := f.Field()
-			if fd.Kind() != protoreflect.BoolKind || !isOptionalScalar(&f) || !inheritsPresence(fd) {
-				continue
+			isKey := slices.ContainsFunc(t.Vars, func(v schema.Var) bool { return slices.Equal(v.Path, f.Path) })
+			if isKey || !inheritsPresence(fd) { // every row has its key's fields
+				return
 			}
-			if slices.ContainsFunc(t.Vars, func(v schema.Var) bool { return v.Name == f.Name }) {
-				continue // every row has its key's fields
-			}
+
 			at := place(fd, fd.ParentFile().SourceLocations().ByDescriptor(fd).Path)
-			text := fmt.Sprintf("index %q of %s finds no row in which %s is unset, not even by false",
-				ix.Name, t.md.Name(), f.Name)
-			texts = append(texts, warning(at, text, hint))
+			text := fmt.Sprintf("index %q of %s "+effect, ix.Name, t.md.Name(), f.Name, zeroText(fd))
+			texts = append(texts, warning(at, text, presenceHint(fd)))
+		}
+
+		for _, f := range ix.Fields {
+			if f.Match == schema.MatchExact {
+				warn(&f, "finds no row in which %s is unset, not even by %s")
+			} else {
+				warn(&f, "matches no row in which %s is unset, and does not read that as %s")
+			}
+		}
+		if ix.OrderBy != nil {
+			warn(ix.OrderBy, "lists the rows in which %s is unset first, and does not sort them as %s")
 		}
 	}
 	return texts
 }
 
-// inheritsPresence reports whether a field is in a file with an edition, and says nothing about its own presence.
+// zeroText returns what the getter of an unset field returns, as a schema would spell it.
+func zeroText(fd protoreflect.FieldDescriptor) string {
+	switch fd.Kind() {
+	case protoreflect.EnumKind:
+		return string(fd.Enum().Values().ByNumber(fd.Default().Enum()).Name())
+	case protoreflect.StringKind, protoreflect.BytesKind:
+		return fmt.Sprintf("%q", fd.Default().Interface())
+	}
+	return fd.Default().String()
+}
+
+// presenceHint says how a field can declare its presence.
+func presenceHint(fd protoreflect.FieldDescriptor) string {
+	if fd.HasDefault() || fd.Enum() != nil && fd.Enum().IsClosed() { // the compiler refuses IMPLICIT
+		return "set the field in every row, and give it [features.field_presence = EXPLICIT] to silence this warning"
+	}
+	return "give the field [features.field_presence = IMPLICIT] to index unset as " + zeroText(fd) +
+		", or EXPLICIT if unset is meant to differ"
+}
+
+// inheritsPresence reports whether a scalar field has presence from its file's edition, and not by its own option.
 func inheritsPresence(fd protoreflect.FieldDescriptor) bool {
-	if fd.Syntax() != protoreflect.Editions || fd.ContainingOneof() != nil {
+	if fd.Syntax() != protoreflect.Editions || !fd.HasPresence() {
 		return false
+	}
+	if fd.Message() != nil || fd.ContainingOneof() != nil || fd.ContainingMessage().IsMapEntry() {
+		return false // it has no choice
 	}
 	options, _ := fd.Options().(*descriptorpb.FieldOptions)
 	return options.GetFeatures().GetFieldPresence() == descriptorpb.FeatureSet_FIELD_PRESENCE_UNKNOWN

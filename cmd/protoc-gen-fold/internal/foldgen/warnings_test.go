@@ -52,7 +52,7 @@ func TestMistakesOfASetupAreWarnings(t *testing.T) {
 	}
 }
 
-func TestAnIndexedBoolWithTheEditionsPresenceIsAWarning(t *testing.T) {
+func TestAnIndexedFieldWithTheEditionsPresenceIsAWarning(t *testing.T) {
 	const edition, proto3 = `edition = "2023";`, `syntax = "proto3";`
 	const warned = `a.proto:3:1: fold: warning: index "by_off" of Row finds no row in which off is unset`
 	const table = `message Row { option (fold.v1.table) = ` +
@@ -64,7 +64,8 @@ func TestAnIndexedBoolWithTheEditionsPresenceIsAWarning(t *testing.T) {
 		{edition + "option features.field_presence = IMPLICIT;", "bool off = 2;", ""},
 		{edition, "oneof state { bool off = 2; }", ""},
 		{edition, "map<bool, bool> off = 2;", ""},
-		{edition, "string off = 2;", ""},
+		{edition, "string off = 2;", warned},
+		{edition, "repeated string off = 2;", ""},
 		{proto3, "optional bool off = 2;", ""},
 	} {
 		text := strings.Replace(protoFile("example.com/a", table+c.field+"}"), proto3, c.head, 1)
@@ -74,6 +75,43 @@ func TestAnIndexedBoolWithTheEditionsPresenceIsAWarning(t *testing.T) {
 		}
 		if got, _, _ := strings.Cut(strings.Join(foldgen.Warnings(req), "\n"), ","); got != c.want {
 			t.Errorf("%s %s: got %q, want %q", c.head, c.field, got, c.want)
+		}
+	}
+}
+
+func TestEachKindOfIndexWarnsOfTheEditionsPresence(t *testing.T) {
+	const implicit = "\n    hint: give the field [features.field_presence = IMPLICIT] to index unset as "
+	const fields = `message In { string s = 1; string plain = 2 [features.field_presence = IMPLICIT]; string id = 3; }
+		enum State { ACTIVE = 0; }
+		string id = 1; In in = 2; string s = 3; bytes b = 4; sint32 n = 5; State state = 6;
+		int32 port = 7 [default = 80];
+		repeated In many = 8; string meant = 9 [features.field_presence = EXPLICIT];`
+	for index, want := range map[string]string{
+		`host: "s"`:                `matches no row in which s is unset, and does not read that as ""` + implicit + `""`,
+		`path: "s"`:                "matches no row in which s is unset",
+		`cidr: "s"`:                "matches no row in which s is unset",
+		`fields: "b" unique: true`: `finds no row in which b is unset, not even by ""`,
+		`fields: "state"`:          "not even by ACTIVE" + implicit + "ACTIVE",
+		`fields: "in.s"`:           "finds no row in which in.s is unset",
+		`fields: "many.s"`:         "finds no row in which many.s is unset",
+		`order_by: "n"`:            "lists the rows in which n is unset first, and does not sort them as 0",
+		`fields: "port"`:           "not even by 80\n    hint: set the field in every row",
+		`fields: "in.plain"`:       "",
+		`fields: ["in.id"]`:        "",
+		`path: "meant"`:            "",
+		`order_by: "meant"`:        "",
+	} {
+		table := `message Row { option (fold.v1.table) = {bucket: "b" key: "row.{id}.{in.id}" index: {name: "by_x" ` +
+			index + "}};" + fields + "}"
+		text := strings.Replace(protoFile("example.com/a", table), `syntax = "proto3";`, `edition = "2023";`, 1)
+		req := with(mustCompile(t, sources{"a.proto": text}), "", "a.proto")
+		if files, refusal := generate(req); len(files) == 0 {
+			t.Errorf("%s: %s", index, refusal)
+		}
+
+		got := foldgen.Warnings(req)
+		if len(got) != min(len(want), 1) || !strings.Contains(strings.Join(got, ""), want) {
+			t.Errorf("%s: got %q, want %q", index, got, want)
 		}
 	}
 }

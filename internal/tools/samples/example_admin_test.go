@@ -187,7 +187,11 @@ func (a *adminAPI) put(ctx context.Context, w http.ResponseWriter, r *http.Reque
 		if etag != seen {
 			return nil, refusal(http.StatusPreconditionFailed)
 		}
-		app.Spec, written = spec, app
+		if app.Spec == nil {
+			app.Spec = new(adminv1.Spec)
+		}
+		app.Spec.Origin = spec.GetOrigin()
+		written = app
 		return app, nil
 	})
 	if err != nil {
@@ -307,6 +311,15 @@ func (a *adminAPI) markHealthy(ctx context.Context, key adminv1fold.AppKey) erro
 	return err
 }
 
+// addNewerField gives an app's spec a field that only a newer release has.
+func (a *adminAPI) addNewerField(ctx context.Context, key adminv1fold.AppKey) error {
+	_, err := a.db.Tables.App.Mutate(ctx, key, func(app *adminv1.App, _ bool) (*adminv1.App, error) {
+		app.GetSpec().ProtoReflect().SetUnknown([]byte{15 << 3, 1})
+		return app, nil
+	})
+	return err
+}
+
 // The requests alternate between two nodes.
 func Example_adminAPI() {
 	ctx, nc, dir, stop := sandbox.Start()
@@ -331,6 +344,9 @@ func Example_adminAPI() {
 
 	const shop = "/tenants/acme/apps/shop"
 	key := adminv1fold.AppKey{Tenant: "acme", Name: "shop"}
+	if err := one.addNewerField(ctx, key); err != nil {
+		log.Fatal(err)
+	}
 	etag := one.call(ctx, "GET", shop, "", "").Header().Get("ETag")
 	if err := one.markHealthy(ctx, key); err != nil {
 		log.Fatal(err)
@@ -342,6 +358,7 @@ func Example_adminAPI() {
 		log.Fatal(err)
 	}
 	fmt.Println("origin:", app.GetSpec().GetOrigin(), "healthy:", app.GetHealthy())
+	fmt.Println("the newer field is kept:", len(app.GetSpec().ProtoReflect().GetUnknown()) > 0)
 
 	fmt.Println("DELETE acme:", one.call(ctx, "DELETE", "/tenants/acme", "", "").Code)
 	fmt.Println("POST an app:", two.call(ctx, "POST", "/tenants/acme/apps/late", "", "web:80").Code)
@@ -371,6 +388,7 @@ func Example_adminAPI() {
 	// Ann's PUT, after a status write: 200
 	// Bob's PUT, with the same ETag: 412
 	// origin: ann:80 healthy: true
+	// the newer field is kept: true
 	// DELETE acme: 202
 	// POST an app: 404
 	// apps of acme: 0

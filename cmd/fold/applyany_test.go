@@ -3,6 +3,8 @@ package main
 import (
 	"testing"
 
+	"google.golang.org/protobuf/encoding/protowire"
+
 	"github.com/typedfold/fold/internal/cli"
 )
 
@@ -42,4 +44,55 @@ func TestAFileThatDoesNotCompileHidesOnlyItsOwnMessagesFromAnAny(t *testing.T) {
 		}
 		holdsAll(t, r.out+r.err, c.want)
 	}
+}
+
+// pluginWorld has a table whose Any holds a message of the schema, which the command is not linked with.
+func pluginWorld(t *testing.T) *applyWorld {
+	w := newApplyWorld(t)
+	w.file("proto/a.proto", `syntax = "proto3"; package plugins.v1;
+		import "fold/v1/options.proto"; import "google/protobuf/any.proto";
+		message Plugin {
+			option (fold.v1.table) = {bucket: "test", key: "plugin.{id}"};
+			string id = 1; google.protobuf.Any config = 2;
+		}
+		message Headers { map<string, string> set = 1; }`)
+
+	return w
+}
+
+// wireField returns a length-delimited field.
+func wireField(number protowire.Number, content string) string {
+	return string(protowire.AppendString(protowire.AppendTag(nil, number, protowire.BytesType), content))
+}
+
+func headerEntry(name string) string { return wireField(1, wireField(1, name)+wireField(2, "on")) }
+
+func pluginValue(headers string) string {
+	return wireField(1, "a") + wireField(2, wireField(1, "type.googleapis.com/plugins.v1.Headers")+wireField(2, headers))
+}
+
+func TestApplyComparesASchemasMessageInsideAnAny(t *testing.T) {
+	w := pluginWorld(t)
+	rows := func(set string) {
+		w.file("rows/a.yaml", `Plugin: {id: a, config: {"@type": "type.googleapis.com/plugins.v1.Headers", set: `+set+`}}`)
+	}
+
+	w.raw("plugin.a", pluginValue(headerEntry("z")+headerEntry("x")))
+	rows(`{x: "on", z: "on"}`)
+	w.expectNoWrite("apply -f DIR/rows --yes", cli.ExitOK, "1 unchanged")
+
+	rows(`{x: "on"}`)
+	w.expect("apply -f DIR/rows --yes", cli.ExitOK)
+	w.holds(map[string]string{"plugin.a": pluginValue(headerEntry("x"))})
+}
+
+func TestUndoRestoresUnknownFieldsInsideAnAny(t *testing.T) {
+	w := pluginWorld(t)
+	w.raw("plugin.a", pluginValue(wireField(9, "of a later release")+headerEntry("x")))
+	before := w.values()
+
+	w.file("rows/a.yaml", "Plugin: []")
+	w.expect("apply -f DIR/rows --prune Plugin --force --yes --undo DIR/undo.yaml", cli.ExitOK)
+	w.expect("apply -f DIR/undo.yaml --yes --force", cli.ExitOK)
+	w.holds(before)
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/typedfold/fold/internal/cli/rowtext"
 	"github.com/typedfold/fold/internal/cli/tables"
 	"github.com/typedfold/fold/internal/fold/plan"
+	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/internal/row/secret"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -211,6 +212,9 @@ func undoRow(t *tables.Table, c *plan.Change) rowtext.Row {
 func losslessMessage(t *tables.Table, key string, v plan.Value, vars map[string]string) proto.Message {
 	m, err := decodeValue(t, key, v)
 	if err != nil {
+		return nil
+	}
+	if _, found := rowcodec.UnknownField(m); found { // also inside an Any, whose bytes would stay as they are below
 		return nil
 	}
 	wire, err := proto.Marshal(m)

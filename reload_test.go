@@ -9,7 +9,7 @@ import (
 	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
 	"github.com/typedfold/fold/foldtest"
 	"github.com/typedfold/fold/internal/testkit"
-	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/internal/testkit/sandbox"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -25,18 +25,17 @@ func TestTheHintOfALockedStoreNamesOverlap(t *testing.T) {
 	}
 }
 
-func TestAnEmptyBucketNameIsThatOfTheSchema(t *testing.T) {
-	var got string
-	foldtest.Open(t, routesv1fold.Edge, func(c *fold.Config) {
-		open := c.Buckets
-		c.BucketName = ""
-		c.Buckets = func(name string, cfg fold.BucketConfig, create bool) (kv.Bucket, error) {
-			got = name
-			return open(name, cfg, create)
-		}
-	})
+func TestAnEmptyBucketNameIsRefused(t *testing.T) {
+	ctx, nc, dir, stop := sandbox.Start("edge")
+	defer stop()
 
-	if want := routesv1fold.Edge.Bucket(); got != want {
-		t.Errorf("opened the bucket %q, want %q", got, want)
+	db, err := fold.Open(ctx, nc, dir, routesv1fold.Edge, func(c *fold.Config) { c.BucketName = "" })
+	if err == nil {
+		_ = db.Close()
+	}
+
+	const want = `Config.BucketName empty; give it a name, or leave it at "edge"`
+	if err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("got %v, want an error with %q", err, want)
 	}
 }

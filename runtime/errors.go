@@ -92,8 +92,8 @@ func (e *SchemaError) Hint() string {
 	if !changesKeys {
 		return e.Verdict.Hint()
 	}
-	return e.Verdict.Hint() + "; if the rows have been copied and this node has skipped the releases " +
-		"with the second message, start it once with one of those, or with an empty store directory"
+	return e.Verdict.Hint() + "; if the rows have been copied already, start this node once with a release " +
+		"that has the second message"
 }
 
 // OverlapError reports two tables whose patterns both match the key Witness. It matches [ErrOverlap].

@@ -53,8 +53,8 @@ func newCopyWorld(t *testing.T) (w *applyWorld, commands []string) {
 func TestGuideChangesAKeyPattern(t *testing.T) {
 	testkit.Long(t)
 	w, commands := newCopyWorld(t)
-	if len(commands) != 2 {
-		t.Fatalf("the guide has the commands %q, want one that copies and one that deletes", commands)
+	if len(commands) != 3 {
+		t.Fatalf("the guide has the commands %q, want one each to copy, to purge and to delete", commands)
 	}
 	shell := func(script string, code int, parts ...string) {
 		t.Helper()
@@ -83,7 +83,9 @@ func TestGuideChangesAKeyPattern(t *testing.T) {
 	w.raw("route.broken", "\xff")
 	shell(commands[0], cli.ExitFailed, "tenant: missing")
 
-	shell(commands[1], cli.ExitOK, "2 to delete")
+	w.expect(`put Route {"host":"shop.example","tenant":"acme","token":"s3cret"}`, cli.ExitOK)
+	shell(commands[1], cli.ExitOK, "purged")
+	shell(commands[2], cli.ExitOK, "2 to delete")
 	w.holds(want)
 	shell(commands[0], cli.ExitFailed, "refusing to prune")
 	w.holds(want)

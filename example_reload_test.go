@@ -26,7 +26,7 @@ func ExampleOverlap() {
 			return db.Close()
 		}
 		if old := current.Swap(db); old != nil {
-			return old.Close() // once its requests have ended
+			return old.Close() // a real host first waits for the requests that use it
 		}
 		return nil
 	}

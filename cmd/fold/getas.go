@@ -44,7 +44,7 @@ func (g *getCommand) withoutOwned(entries []kv.Entry) []kv.Entry {
 		return g.table.OwnerOf(m) != ""
 	})
 	if owned := all - len(entries); owned > 0 {
-		fmt.Fprintf(g.Stderr, "fold: the copy leaves out %s of sessions, whose owners must write to %s\n",
+		fmt.Fprintf(g.Stderr, "fold: the copy leaves out %s that sessions own; their owners must write to %s\n",
 			plural(owned, "row"), g.target.Name)
 	}
 	return entries

@@ -225,7 +225,7 @@ func printUnmatched(w io.Writer, f *foldhttp.FoldReport) {
 		total += f.Unmatched[token]
 		counts = append(counts, fmt.Sprintf("%s (%d)", cmp.Or(token, "others"), f.Unmatched[token]))
 	}
-	cli.Line(w, "  no table", fmt.Sprintf("since the start %s: %s", plural(total, "update"), fit(counts, 60)))
+	cli.Line(w, "  no table", fmt.Sprintf("%s since the start: %s", plural(total, "update"), fit(counts, 60)))
 	cli.Line(w, "    latest key", f.LastUnmatched)
 
 	for _, table := range f.Tables {

@@ -50,7 +50,7 @@ func TestKeysOfNoTableAreShownWithoutAnAlert(t *testing.T) {
 
 	for _, target := range []string{node.Status().Store.Path, srv.URL} {
 		out := strings.Join(strings.Fields(w.expect(t, cli.ExitOK, "status", target)), " ")
-		holdsAll(t, out, "no table: since the start 3 updates: route (2), note (1)", "latest key: route.b",
+		holdsAll(t, out, "no table: 3 updates since the start: route (2), note (1)", "latest key: route.b",
 			"pattern: Route has route.{tenant}.{domain}")
 		if strings.Contains(out, "problem:") {
 			t.Errorf("want no problem, got %s", out)

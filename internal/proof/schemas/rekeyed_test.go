@@ -147,7 +147,7 @@ func TestAChangeOfTheKeyPatternNeedsTheSecondTable(t *testing.T) {
 	r.start(dir, "first", rig.RunOptions{}).End()
 
 	err := refusedAt(t, r.backend, dir, r.log, newKeys(t, "Item"), "- key: item.{id}", "+ key: item.{id}.{kind}")
-	if want := "has skipped the releases with the second message"; !strings.Contains(err.Hint(), want) {
+	if want := "a release that has the second message"; !strings.Contains(err.Hint(), want) {
 		t.Errorf("the hint is %q, want it to contain %q", err.Hint(), want)
 	}
 

@@ -125,6 +125,7 @@ var files = []file{
 	named(OriginFile+".tmp", stays),
 	named(ProgressFile, stays),
 	named(ProgressFile+".tmp", stays),
+	matching(`\.new-.*`, stays), // root prepares a file for the store's owner under such a name
 	matching(`temporary\.\d+\.dbtmp|\.fold-artifact-.*|fold-repair-\d+\.tmp|\.adopt-log\.json-\d+|\.sock\d+`, stays),
 }
 

@@ -28,8 +28,9 @@ func Inherit(path string) {
 	}
 }
 
-// PrepareFolder creates a store's missing directory, or a folder above it, if root is to give it away. Where there is
-// no store yet, it goes to the owner of its folder. The caller then creates it as usual, which reports any error.
+// PrepareFolder creates a store's missing directory, or a folder above it, for another user if the process runs as
+// root. That user is the owner of the enclosing store, or else of the enclosing folder. The caller then creates path
+// as usual, which reports any error.
 func PrepareFolder(path string) { prepare(path, true) }
 
 // PrepareLock is PrepareFolder for a store's lock file.

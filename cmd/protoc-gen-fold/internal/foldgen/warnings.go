@@ -191,7 +191,7 @@ func unsetInIndexes(t compiled) (texts []string) {
 			if f.Match == schema.MatchExact {
 				warn(&f, "finds no row in which %s is unset, not even by %s")
 			} else {
-				warn(&f, "matches no row in which %s is unset, and does not read that as %s")
+				warn(&f, "skips the rows in which %s is unset, instead of reading it as %s")
 			}
 		}
 		if ix.OrderBy != nil {

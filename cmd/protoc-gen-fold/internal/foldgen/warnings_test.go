@@ -87,9 +87,9 @@ func TestEachKindOfIndexWarnsOfTheEditionsPresence(t *testing.T) {
 		int32 port = 7 [default = 80];
 		repeated In many = 8; string meant = 9 [features.field_presence = EXPLICIT];`
 	for index, want := range map[string]string{
-		`host: "s"`:                `matches no row in which s is unset, and does not read that as ""` + implicit + `""`,
-		`path: "s"`:                "matches no row in which s is unset",
-		`cidr: "s"`:                "matches no row in which s is unset",
+		`host: "s"`:                `skips the rows in which s is unset, instead of reading it as ""` + implicit + `""`,
+		`path: "s"`:                "skips the rows in which s is unset",
+		`cidr: "s"`:                "skips the rows in which s is unset",
 		`fields: "b" unique: true`: `finds no row in which b is unset, not even by ""`,
 		`fields: "state"`:          "not even by ACTIVE" + implicit + "ACTIVE",
 		`fields: "in.s"`:           "finds no row in which in.s is unset",

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -151,5 +152,26 @@ func TestACheckAsRootLeavesAllFilesToTheService(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+func TestRootKeepsItsNewStoreUnlessItMayOverlap(t *testing.T) {
+	usertest.NeedRoot(t)
+
+	for want, opt := range map[int]fold.Option{0: nil, usertest.First: fold.Overlap()} {
+		var log testkit.Log
+		dir := filepath.Join(usertest.Volume(t), "state", "store")
+		db := openRoutes(t, dir, foldtest.Shared(), opt, fold.Logger(slog.New(slog.NewTextHandler(&log, nil))))
+		testkit.Must(t, db.Close())
+
+		for _, path := range []string{filepath.Dir(dir), dir, dir + "/LOCK", dir + "/origin"} {
+			if got := usertest.OwnerOf(path); got != want {
+				t.Errorf("%s belongs to user %d, want %d", path, got, want)
+			}
+		}
+
+		if got := strings.Contains(log.String(), "root gives the new store"); got != (want != 0) {
+			t.Errorf("a store of user %d: got a warning %t, want %t:\n%s", want, got, !got, log.String())
+		}
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/store/groups"
 	"github.com/typedfold/fold/internal/store/layout"
+	"github.com/typedfold/fold/internal/sys/owner"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/store"
 	"github.com/typedfold/fold/runtime/store/pebblestore"
@@ -44,6 +45,14 @@ func Take(ctx context.Context, dir string, beside bool, o Options) (*Place, erro
 		p.Path = Find(ctx, dir)
 		return p, nil
 	}
+
+	if beside { // root may be checking the configuration of a service that has not used fold yet
+		if user, ok := owner.PrepareStore(dir); ok {
+			o.Logger.Warn("fold: root gives the new store to the owner of its folder", "dir", dir, "owner", user.String(),
+				"hint", "if only root runs this node, stop it and use chown -R root on the directory")
+		}
+	}
+
 	if err := makeDir(dir); err != nil {
 		return nil, err
 	}

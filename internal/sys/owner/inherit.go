@@ -12,8 +12,12 @@ import (
 //
 // A store's owner is that of its lock file, since the directory itself may be a mount point of root's.
 
-// storeLock is Pebble's lock file, which a store keeps for good.
-const storeLock = "LOCK"
+const (
+	// storeLock is Pebble's lock file, which a store keeps for good.
+	storeLock = "LOCK"
+	// Other databases have such a file too. A node's store also has one of these, which package layout describes.
+	originFile, overlapLock = "origin", "overlap.lock"
+)
 
 // Inherit gives a file or a folder that root has just created in a store to the store's owner. It does nothing for
 // another user, outside a store, or if the system refuses. It leaves links alone, and follows none out of the store.
@@ -28,13 +32,35 @@ func Inherit(path string) {
 	}
 }
 
-// PrepareFolder creates a store's missing directory, or a folder above it, for another user if the process runs as
-// root. That user is the owner of the enclosing store, or else of the enclosing folder. The caller then creates path
-// as usual, which reports any error.
+// PrepareFolder creates a missing folder in a store for the store's owner, if the process runs as root. The caller then
+// creates it as usual, which reports any error.
 func PrepareFolder(path string) { prepare(path, true) }
 
-// PrepareLock is PrepareFolder for a store's lock file.
+// PrepareLock is PrepareFolder for a lock file.
 func PrepareLock(path string) { prepare(path, false) }
+
+// PrepareStore begins a store in dir for the owner of dir, or of the closest folder above it that exists. It does so
+// only if the process runs as root, dir has no store yet, and that owner is another user, whom it returns.
+func PrepareStore(dir string) (_ User, ok bool) {
+	dir = absolute(dir)
+	if Self() != Root || !isMissing(filepath.Join(dir, storeLock)) {
+		return 0, false
+	}
+
+	var prepareFolders func(path string)
+	prepareFolders = func(path string) {
+		if parent := filepath.Dir(path); parent != path && isMissing(path) {
+			prepareFolders(parent)
+			createLike(parent, ".", path, true)
+		}
+	}
+	prepareFolders(dir)
+
+	createLike(dir, ".", filepath.Join(dir, overlapLock), false)
+	createLike(dir, ".", filepath.Join(dir, storeLock), false)
+
+	return OfStore(dir)
+}
 
 // Inherits reports whether Inherit would give path away.
 func Inherits(path string) bool {
@@ -49,23 +75,25 @@ func Inherits(path string) bool {
 	return ok
 }
 
-// prepare creates path under another name first, so that a kill leaves nothing of root's in the way.
 func prepare(path string, isFolder bool) {
 	if Self() != Root || !isMissing(path) {
 		return
 	}
 
 	path = absolute(path)
-	folder := filepath.Dir(path)
-	dir, model := folder, "."
-	if store, ok := storeOf(path); ok {
-		dir, model = store, storeLock
+	if dir, ok := storeOf(path); ok {
+		createLike(dir, storeLock, path, isFolder)
 	}
+}
+
+// createLike creates path, which is below dir, for the owner of the entry model of dir, if that is another user. It
+// uses another name first, so that a kill leaves nothing of root's in the way.
+func createLike(dir, model, path string, isFolder bool) {
 	if _, other := Other(filepath.Join(dir, model)); !other {
 		return
 	}
 
-	temp, err := createTemp(folder, isFolder)
+	temp, err := createTemp(filepath.Dir(path), isFolder)
 	if err != nil {
 		return
 	}
@@ -138,7 +166,9 @@ func storeOf(path string) (dir string, ok bool) {
 			return "", false
 		}
 
-		if !isMissing(filepath.Join(dir, storeLock)) {
+		has := func(name string) bool { return !isMissing(filepath.Join(dir, name)) }
+		isNodes := has(originFile) || has(overlapLock)
+		if isNodes && has(storeLock) {
 			return dir, true
 		}
 		if inodeOf(info).user == Root || dir == filepath.Dir(dir) {

@@ -17,6 +17,7 @@ func newStore(t *testing.T, user int) string {
 	dir := usertest.Volume(t)
 	lock := filepath.Join(dir, storeLock)
 	testkit.Must(t, errors.Join(os.WriteFile(lock, nil, 0o600), os.Chown(lock, user, -1)))
+	testkit.Must(t, os.WriteFile(filepath.Join(dir, originFile), nil, 0o600))
 	return dir
 }
 
@@ -43,7 +44,10 @@ func TestRootKeepsItsFilesOutsideAStore(t *testing.T) {
 	home, tmp := usertest.Volume(t), newStore(t, usertest.First)
 	testkit.Must(t, errors.Join(os.Chmod(tmp, 0o777|fs.ModeSticky), os.Mkdir(dir+"/private", 0o700)))
 
-	for _, path := range []string{home + "/backup", tmp + "/backup", dir + "/private/backup"} {
+	foreign := newStore(t, usertest.First) // another program's database
+	testkit.Must(t, os.Remove(filepath.Join(foreign, originFile)))
+
+	for _, path := range []string{home + "/backup", tmp + "/backup", dir + "/private/backup", foreign + "/backup"} {
 		testkit.Must(t, WriteFile(path, nil))
 		Inherit(path)
 		wantOwner(t, int(Root), path)

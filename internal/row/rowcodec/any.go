@@ -33,10 +33,24 @@ func (c *Table) EqualValues(a, b *kv.Update) bool {
 	return errX == nil && errY == nil && c.Equal(x, y)
 }
 
-// Reordered reports whether two values are equal rows that may differ in the order of a map. It decodes them only if
-// the table can have a map, and they are equally long.
+// Reordered reports whether two values are equal rows that may differ in the order of a map or of unknown fields. It
+// decodes them only if they consist of the same bytes.
 func (c *Table) Reordered(a, b *kv.Update) bool {
-	return c.codecs.hasMap && len(a.Value) == len(b.Value) && c.EqualValues(a, b)
+	return isPermutation(a.Value, b.Value) && c.EqualValues(a, b)
+}
+
+func isPermutation(a, b []byte) bool {
+	if len(a) != len(b) {
+		return false
+	}
+
+	var surplus [256]int32
+	for i := range a {
+		surplus[a[i]]++
+		surplus[b[i]]--
+	}
+
+	return surplus == [256]int32{}
 }
 
 // Normalized returns m, or a copy in which the bytes of each Any of a known type depend only on the message in it.

@@ -101,3 +101,21 @@ func TestBytesDecideBelowTheDeepestAny(t *testing.T) {
 		b = packed(name, b)
 	}
 }
+
+func TestReorderedDecodesOnlyValuesWithTheSameBytes(t *testing.T) {
+	c := tableOf(t, `key: "row.{id}"`, `string id = 1; string note = 2;`)
+	note, unknown := bytesField(2, []byte("ab")), bytesField(9, []byte("later"))
+	stored := &kv.Update{Value: slices.Concat(note, unknown)}
+
+	if !c.Reordered(stored, &kv.Update{Value: slices.Concat(unknown, note)}) {
+		t.Error("got a change for a row whose unknown field has moved, want none")
+	}
+	if c.Reordered(stored, &kv.Update{Value: slices.Concat(bytesField(2, []byte("ba")), unknown)}) {
+		t.Error("got no change for another note with the same letters, want one")
+	}
+
+	changed := &kv.Update{Value: slices.Concat(bytesField(2, []byte("ac")), unknown)}
+	if allocs := testing.AllocsPerRun(10, func() { c.Reordered(stored, changed) }); allocs != 0 {
+		t.Errorf("got %v allocations for an ordinary update, want 0", allocs)
+	}
+}

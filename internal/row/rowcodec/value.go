@@ -45,8 +45,6 @@ type codecs struct {
 	noEnums bool
 	// hasAny is true if the message can contain a google.protobuf.Any.
 	hasAny bool
-	// hasMap is true if the message can contain a map, also inside an Any.
-	hasMap bool
 	// flat is true if the message is known to contain no other message.
 	flat bool
 	// zeroKeys are the key fields that are read as zero if they are unset.
@@ -96,7 +94,6 @@ func compileCodecs(t *schema.Table, mt protoreflect.MessageType) codecs {
 	s.hasSecrets = lazySecrets(md)
 	s.noEnums = !mayContain(md, hasEnum, map[protoreflect.FullName]bool{})
 	s.hasAny = mayContain(md, isAny, map[protoreflect.FullName]bool{})
-	s.hasMap = mayContain(md, protoreflect.MessageDescriptor.IsMapEntry, map[protoreflect.FullName]bool{})
 	s.flat = !hasMessageField(md)
 	s.zeroKeys = zeroKeysOf(t)
 	return s

@@ -69,10 +69,8 @@ func (r *Release) NoteRefolds(ctx context.Context, s store.Store, refolds, forme
 	if err != nil {
 		return err
 	}
-	for name, was := range former {
-		renameKey(o.Rules, was, name)
-		renameKey(o.Codecs, was, name)
-	}
+	renameKeys(o.Rules, former)
+	renameKeys(o.Codecs, former)
 	for _, table := range slices.Sorted(maps.Keys(refolds)) {
 		o.Doubt = "the schema of table " + table + " has changed"
 		if o.Codecs[table] == nil { // otherwise the stored codec may be that of a release which has written nothing
@@ -85,11 +83,17 @@ func (r *Release) NoteRefolds(ctx context.Context, s store.Store, refolds, forme
 	return o.save(ctx, s)
 }
 
-func renameKey[V any](m map[string]V, from, to string) {
-	if v, ok := m[from]; ok {
-		m[to] = v
-		delete(m, from)
+// renameKeys renames all keys at once, since one table may take the name that another gives up.
+func renameKeys[V any](m map[string]V, former map[string]string) {
+	moved := map[string]V{}
+	for name, was := range former {
+		if v, ok := m[was]; ok {
+			moved[name] = v
+			delete(m, was)
+		}
 	}
+
+	maps.Copy(m, moved)
 }
 
 // judge returns the origin of the rows in a migrated store, and their verdict. It tries the rows whose keys are under a prefix.

@@ -24,6 +24,9 @@ func rulesOf(t *Table) []byte {
 	r := rules{Hash: sha256.New(), seen: map[protoreflect.Descriptor]bool{}}
 	r.add(s.Record(), s.FieldRecord(), buildinfo.Of(buildinfo.Module, "google.golang.org/protobuf", "buf.build/go/protovalidate"))
 	r.addMessage(t.Codec.Message.Descriptor())
+	if t.Codec.HasZeroKeys() { // earlier releases reject such rows, and builds from a checkout all have one version
+		r.add("zero keys")
+	}
 
 	isJSON := func(c foldv1.Codec) bool { return c != foldv1.Codec_CODEC_PROTO && c != foldv1.Codec_CODEC_RAW }
 	if r.hasExtensions || r.hasAny && (isJSON(s.Codec) || slices.ContainsFunc(s.AlsoRead, isJSON)) {

@@ -75,6 +75,9 @@ func (s *codecs) setZeroKeys(m proto.Message) {
 	}
 }
 
+// HasZeroKeys reports whether decoding sets any key field to zero if a value lacks it.
+func (c *Table) HasZeroKeys() bool { return len(c.codecs.zeroKeys) > 0 }
+
 // ReadsUnsetAsZero reports whether path leads to a key field of t that decoding sets to zero if a value lacks it.
 func ReadsUnsetAsZero(t *schema.Table, path []protoreflect.FieldDescriptor) bool {
 	return slices.ContainsFunc(zeroKeysOf(t), func(k zeroKey) bool { return slices.Equal(k.Path, path) })

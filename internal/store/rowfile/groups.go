@@ -88,9 +88,7 @@ func (r *Rows) regroup(n uint64, op *store.Op) {
 	if bytes.Equal(list.Record(), r.groups.Record()) {
 		return
 	}
-	for i := range r.written { // earlier commits have not marked the new groups
-		r.written[i].Store(n)
-	}
+	r.written.markAll(n) // earlier commits have not marked the new groups
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.groups, r.following, r.queue = list, false, queue{}

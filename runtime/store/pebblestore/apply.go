@@ -46,7 +46,7 @@ func (s *Store) Apply(ctx context.Context, b *store.Batch, c kv.Cursor) error {
 	if unsaved {
 		b = s.withErasures(b)
 	}
-	s.begun.Store(s.applied.n + 1)
+	s.snapshots.begin(s.applied.n + 1)
 	s.rows.Begin(s.applied.n+1, b)
 	durable := s.opts.Durability == Sync
 	if s.ingests(b, size) {

@@ -191,8 +191,20 @@ func (p *pass) awaitSnapshots(ctx context.Context) error {
 	for _, t := range slices.Concat(levels...) {
 		newest = max(newest, t.LargestSeqNum)
 	}
+
+	// The pass's own writes don't make the shared snapshot stale. A reader may also be about to share one that it opened
+	// before them, so each look begins with a release.
+	release := func() error { return p.log.guard(p.snapshots.releaseAll) }
+	if err := release(); err != nil {
+		return err
+	}
+
 	return p.await(ctx, func(m *pebble.Metrics) (bool, error) {
-		return m.Snapshots.Count == 0 || m.Snapshots.EarliestSeqNum > newest, nil
+		if m.Snapshots.Count == 0 || m.Snapshots.EarliestSeqNum > newest {
+			return true, nil
+		}
+
+		return false, release()
 	})
 }
 

@@ -32,25 +32,42 @@ func (s *Store) Snapshot() (store.Snapshot, error) {
 		snap.view.Store(view)
 		return snap, nil
 	}
+
+	if shared := s.snapshots.reuse(); shared != nil {
+		return s.snapshotOf(shared), nil
+	}
+
 	s.mu.Lock()
 	at := s.applied
 	s.mu.Unlock()
-	snap := &Snapshot{snap: s.snapshots.open(s.db), store: s, n: at.n, cursor: at.cursor}
-	snap.groupHolder = capability.HoldGroups(snap, (*snapshotGroups)(snap))
-	if s.begun.Load() <= at.n { // so it has no later batch
-		return snap, nil
+
+	snap := s.snapshotOf(s.snapshots.open(s.db, at))
+
+	var err error
+	if s.snapshots.current(snap.snap) { // so it has no later batch
+		err = s.snapshots.share(snap.snap)
+	} else {
+		snap.cursor, _, err = readCursor(snap.snap.Snapshot)
 	}
-	c, _, err := readCursor(snap.snap.Snapshot)
+
 	if err != nil {
 		return nil, errors.Join(err, snap.Close())
 	}
-	snap.cursor = c
+
 	return snap, nil
+}
+
+// snapshotOf returns a Snapshot that takes over the caller's reference.
+func (s *Store) snapshotOf(counted *countedSnapshot) *Snapshot {
+	snap := &Snapshot{snap: counted, store: s, n: counted.at.n, cursor: counted.at.cursor}
+	snap.groupHolder = capability.HoldGroups(snap, (*snapshotGroups)(snap))
+
+	return snap
 }
 
 // Snapshot is a point-in-time view of a Store.
 type Snapshot struct {
-	snap   numberedSnapshot
+	snap   *countedSnapshot
 	store  *Store
 	n      uint64 // it has at least the batches up to this one
 	cursor kv.Cursor

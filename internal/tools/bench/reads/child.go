@@ -59,7 +59,11 @@ func obey(s side) {
 	defer s.close()
 	random := rand.New(rand.NewPCG(8, 0)) // all sides get the same queries
 	queries, updates := map[string][]query{}, updater{side: s}
-	r := s.reader() // one for all commands, since LMDB has few slots for readers
+	readers := make([]reader, goroutines) // the same for all commands, since LMDB has few slots for readers
+	for i := range readers {
+		readers[i] = s.reader()
+	}
+	r := readers[0]
 	fmt.Println("open")
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
 		switch command, kind, _ := strings.Cut(lines.Text(), " "); command {
@@ -85,9 +89,10 @@ func obey(s side) {
 			fmt.Println("done")
 		case "measure":
 			alone := pass(r, kind, queries[kind])
+			concurrent := concurrentPass(readers, kind, queries[kind])
 			stop := updates.start()
 			busy := pass(r, kind, queries[kind])
-			fmt.Println(alone, busy, stop())
+			fmt.Println(alone, concurrent, busy, stop())
 		default:
 			rig.Fatalf("unknown command %q", command)
 		}

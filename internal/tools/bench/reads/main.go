@@ -28,6 +28,9 @@ var (
 	rows synthetic.Set // the size that is being measured
 )
 
+// goroutines is the number of readers in a concurrent pass.
+const goroutines = 32
+
 // The sides.
 const (
 	onFold, onLMDB, onBolt = "fold", "LMDB", "bbolt"
@@ -132,18 +135,21 @@ func (c *comparison) run(sides ...string) {
 
 	rig.Logf("%v: reading", rows)
 	alone, busy := c.table("CPU of a read, µs"), c.table("CPU beside updates, µs")
+	concurrent := c.table(fmt.Sprintf("CPU of a read from %d goroutines, µs", goroutines))
 	for range *rounds {
 		for _, k := range kinds {
 			for _, side := range sides {
-				var cpuAlone, cpuBusy, rate float64
-				rig.Must(fmt.Sscan(c.children[side].Ask("measure", k.name), &cpuAlone, &cpuBusy, &rate))
+				var cpuAlone, cpuConcurrent, cpuBusy, rate float64
+				answer := c.children[side].Ask("measure", k.name)
+				rig.Must(fmt.Sscan(answer, &cpuAlone, &cpuConcurrent, &cpuBusy, &rate))
 				alone.Add(c.line(k), side, cpuAlone)
+				concurrent.Add(c.line(k), side, cpuConcurrent)
 				busy.Add("Updates a second, of 1,000 tried", side, rate)
 				busy.Add(c.line(k), side, cpuBusy)
 			}
 		}
 	}
-	for _, table := range []*rig.Table{alone, busy, costs} {
+	for _, table := range []*rig.Table{alone, busy, concurrent, costs} {
 		fmt.Println(table)
 	}
 }

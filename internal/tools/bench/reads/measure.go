@@ -9,6 +9,8 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -84,9 +86,12 @@ func (a *asker) digest(queries []query) string {
 	return fmt.Sprintf("%x", h.Sum(nil))
 }
 
-func threadCPU() time.Duration {
+func threadCPU() time.Duration  { return readClock(unix.CLOCK_THREAD_CPUTIME_ID) }
+func processCPU() time.Duration { return readClock(unix.CLOCK_PROCESS_CPUTIME_ID) }
+
+func readClock(id int32) time.Duration {
 	var t unix.Timespec
-	rig.Check(unix.ClockGettime(unix.CLOCK_THREAD_CPUTIME_ID, &t))
+	rig.Check(unix.ClockGettime(id, &t))
 	return time.Duration(t.Nano())
 }
 
@@ -100,4 +105,36 @@ func pass(r reader, kind string, queries []query) (cpuUS float64) {
 		a.ask(&queries[(at+asked)%len(queries)])
 	}
 	return rig.Micros(threadCPU()-began) / float64(asked)
+}
+
+// concurrentPass asks queries with each reader in a goroutine of its own. It returns the CPU that the process took for
+// each query.
+func concurrentPass(readers []reader, kind string, queries []query) (cpuUS float64) {
+	var stop atomic.Bool
+	var total atomic.Int64
+	var running sync.WaitGroup
+
+	began := processCPU()
+	for _, r := range readers {
+		running.Go(func() {
+			a := asker{reader: r, kind: kind}
+			at := rand.IntN(len(queries))
+
+			asked := 0
+			for ; !stop.Load(); asked++ {
+				a.ask(&queries[(at+asked)%len(queries)])
+			}
+
+			total.Add(int64(asked))
+		})
+	}
+
+	for processCPU()-began < *length {
+		time.Sleep(*length / 10)
+	}
+
+	stop.Store(true)
+	running.Wait()
+
+	return rig.Micros(processCPU()-began) / float64(total.Load())
 }

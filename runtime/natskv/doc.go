@@ -18,8 +18,8 @@
 //   - [LazyBind] opens it on first use, and never creates it.
 //
 // An existing bucket keeps its settings, and [Bucket.Differences] compares them with the [BucketConfig]. Per-message
-// TTLs need nats-server 2.11; batches and fences need 2.12. A mirror can be opened too: reads use the mirror, and
-// single writes go to its origin.
+// TTLs need nats-server 2.11; batches and fences need 2.12. On a replicated bucket, a write whose reply is lost can be
+// sent again only from 2.12.1 on. A mirror can be opened too: reads use the mirror, and single writes go to its origin.
 //
 // # Reading and watching
 //

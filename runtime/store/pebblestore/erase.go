@@ -137,7 +137,7 @@ func (s *Store) betweenCommits(write func() error) error {
 func (p *pass) run(ctx context.Context) error {
 	steps := []func(context.Context) error{
 		p.eraseRowFile, // first, since it needs no disk space and waits for no reader
-		p.flush, p.awaitSnapshots, p.compactSpans, p.removeLogs, p.awaitRemovals, p.replaceManifest,
+		p.flush, p.awaitSnapshots, p.compactSpans, p.removeLogs, p.awaitRemovals, p.replaceManifest, p.releaseSnapshots,
 	}
 	for _, step := range steps {
 		if err := step(ctx); err != nil {
@@ -192,10 +192,7 @@ func (p *pass) awaitSnapshots(ctx context.Context) error {
 		newest = max(newest, t.LargestSeqNum)
 	}
 
-	// The pass's own writes don't make the shared snapshot stale. A reader may also be about to share one that it opened
-	// before them, so each look begins with a release.
-	release := func() error { return p.log.guard(p.snapshots.releaseAll) }
-	if err := release(); err != nil {
+	if err := p.releaseSnapshots(ctx); err != nil {
 		return err
 	}
 
@@ -204,9 +201,13 @@ func (p *pass) awaitSnapshots(ctx context.Context) error {
 			return true, nil
 		}
 
-		return false, release()
+		return false, p.releaseSnapshots(ctx) // a reader may just have shared one that it opened earlier
 	})
 }
+
+// releaseSnapshots closes the snapshots without a reader. The pass's own writes don't make the shared one stale, so it
+// would hold back their compaction until the next commit.
+func (p *pass) releaseSnapshots(context.Context) error { return p.log.guard(p.snapshots.releaseAll) }
 
 // await waits until readers have let a condition come true.
 func (p *pass) await(ctx context.Context, met func(*pebble.Metrics) (bool, error)) error {

@@ -88,6 +88,13 @@ func readInSnapshot(t *testing.T, s *Store) uint64 {
 func TestReadersTakeNoLockBetweenCommits(t *testing.T) {
 	s := openWithin(t, &Memory{Bytes: 16 << 20})
 	putNumbered(t, s, 3, 1)
+
+	var deletes store.Batch // so many that an iterator counts as slow
+	for i := range 2 * slowSteps {
+		deletes.Ops = append(deletes.Ops, store.Op{Key: numberedKey(3 + i), Delete: true})
+	}
+	testkit.Must(t, s.Apply(t.Context(), &deletes, kv.CursorAt(1)))
+
 	readInSnapshot(t, s)
 
 	for _, mu := range []*sync.Mutex{&s.write, &s.mu, &s.snapshots.mu, &s.tombstones.mu} {

@@ -79,10 +79,9 @@ func (t *tombstones) countSteps(it *pebble.Iterator, o store.IterOptions) {
 		return stats.ForwardSeekCount[k] + stats.ForwardStepCount[k] + stats.ReverseSeekCount[k] + stats.ReverseStepCount[k]
 	}
 	waste := count(pebble.InternalIterCall) - stepsPerMove*count(pebble.InterfaceCall)
-	if waste < slowSteps {
+	if waste < slowSteps || !t.mu.TryLock() { // readers don't wait for each other; the next slow one is counted
 		return
 	}
-	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.waste += waste
 	t.askForCheck()

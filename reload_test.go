@@ -34,7 +34,7 @@ func TestAnEmptyBucketNameIsRefused(t *testing.T) {
 		_ = db.Close()
 	}
 
-	const want = `Config.BucketName empty; give it a name, or leave it at "edge"`
+	const want = `Config.BucketName is empty; set a name, or keep the default "edge"`
 	if err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("got %v, want an error with %q", err, want)
 	}

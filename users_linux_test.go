@@ -170,7 +170,7 @@ func TestRootKeepsItsNewStoreUnlessItMayOverlap(t *testing.T) {
 			}
 		}
 
-		if got := strings.Contains(log.String(), "root gives the new store"); got != (want != 0) {
+		if got := strings.Contains(log.String(), "the new store belongs to"); got != (want != 0) {
 			t.Errorf("a store of user %d: got a warning %t, want %t:\n%s", want, got, !got, log.String())
 		}
 	}

@@ -48,7 +48,8 @@ func Take(ctx context.Context, dir string, beside bool, o Options) (*Place, erro
 
 	if beside { // root may be checking the configuration of a service that has not used fold yet
 		if user, ok := owner.PrepareStore(dir); ok {
-			o.Logger.Warn("fold: root gives the new store to the owner of its folder", "dir", dir, "owner", user.String(),
+			o.Logger.Warn("fold: running as root, so the new store belongs to the owner of its folder",
+				"dir", dir, "owner", user.String(),
 				"hint", "if only root runs this node, stop it and use chown -R root on the directory")
 		}
 	}

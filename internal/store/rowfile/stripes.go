@@ -11,8 +11,8 @@ const (
 	// minStripes is the number of stripes until a commit has more than largeCommit writes.
 	minStripes  = 8 << 10
 	largeCommit = minStripes / 16
-	// queuedPerStripe is how many bytes of Config.BufferBytes have one stripe after that.
-	queuedPerStripe = 256
+	// After that there is one stripe for each bufferBytesPerStripe of Config.BufferBytes.
+	bufferBytesPerStripe = 256
 	// maxStripes keeps a stripe's index within the bits of a hash that a groups.Ref has.
 	maxStripes = 1 << 16
 )

@@ -39,8 +39,9 @@ func PrepareFolder(path string) { prepare(path, true) }
 // PrepareLock is PrepareFolder for a lock file.
 func PrepareLock(path string) { prepare(path, false) }
 
-// PrepareStore begins a store in dir for the owner of dir, or of the closest folder above it that exists. It does so
-// only if the process runs as root, dir has no store yet, and that owner is another user, whom it returns.
+// PrepareStore creates the directory and the lock files of a store for the owner of dir, or of the closest folder above
+// it that exists. It does so only if the process runs as root, dir has no store yet, and that owner is another user,
+// whom it returns.
 func PrepareStore(dir string) (_ User, ok bool) {
 	dir = absolute(dir)
 	if Self() != Root || !isMissing(filepath.Join(dir, storeLock)) {
@@ -167,8 +168,8 @@ func storeOf(path string) (dir string, ok bool) {
 		}
 
 		has := func(name string) bool { return !isMissing(filepath.Join(dir, name)) }
-		isNodes := has(originFile) || has(overlapLock)
-		if isNodes && has(storeLock) {
+		belongsToNode := has(originFile) || has(overlapLock)
+		if belongsToNode && has(storeLock) {
 			return dir, true
 		}
 		if inodeOf(info).user == Root || dir == filepath.Dir(dir) {

@@ -74,7 +74,8 @@ func pluginValue(headers string) string {
 func TestApplyComparesASchemasMessageInsideAnAny(t *testing.T) {
 	w := pluginWorld(t)
 	rows := func(set string) {
-		w.file("rows/a.yaml", `Plugin: {id: a, config: {"@type": "type.googleapis.com/plugins.v1.Headers", set: `+set+`}}`)
+		config := `{"@type": "type.googleapis.com/plugins.v1.Headers", set: ` + set + `}`
+		w.file("rows/a.yaml", "Plugin: {id: a, config: "+config+"}")
 	}
 
 	w.raw("plugin.a", pluginValue(headerEntry("z")+headerEntry("x")))

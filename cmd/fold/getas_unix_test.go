@@ -101,7 +101,8 @@ func TestGetAsLosesNothingInSilence(t *testing.T) {
 
 	w.expect(`put Route {"host":"c","session":"session-10-XQ3ZK7MJ2WPA5RTB6NCD"} --force`, cli.ExitOK)
 	for _, format := range []string{"jsonl", "json", "yaml"} {
-		rows := w.expect("get Route --as RouteV2 --show-secrets -o "+format, cli.ExitOK, "1 row that sessions own", "$ttl")
+		command := "get Route --as RouteV2 --show-secrets -o " + format
+		rows := w.expect(command, cli.ExitOK, "1 row that sessions own", "$ttl")
 		w.file("rows", rows)
 		w.expectNoWrite("apply -f DIR/rows --dry-run", exitDiffers, "2 to add", "+ RouteV2")
 	}

@@ -76,7 +76,8 @@ func predecessors(ctx context.Context, g store.Getter, tables []Table) (map[stri
 	for _, o := range overlaps {
 		oneToOne := ofTable[o.name] == 1 && ofRecord[o.former] == 1
 		// A table that stays can't take the keys of another that stays. That is more likely a mistake than two renames.
-		nameIsFree := !hasRecord[o.name] || otherKeys[o.name] && !otherKeys[o.former]
+		replacesOtherKeys := otherKeys[o.name] && !otherKeys[o.former]
+		nameIsFree := !hasRecord[o.name] || replacesOtherKeys
 		if oneToOne && nameIsFree {
 			former[o.name] = o.former
 			if otherKeys[o.former] && ofTable[o.former] == 0 {

@@ -23,7 +23,11 @@ var marshalStable = proto.MarshalOptions{Deterministic: true, AllowPartial: true
 
 // Equal is proto.Equal, but compares the content of an Any as a message if the program has its type.
 func (c *Table) Equal(a, b proto.Message) bool {
-	return proto.Equal(a, b) || c.codecs.hasAny && proto.Equal(c.Normalized(a), c.Normalized(b))
+	if proto.Equal(a, b) {
+		return true
+	}
+
+	return c.codecs.hasAny && proto.Equal(c.Normalized(a), c.Normalized(b))
 }
 
 // EqualValues reports whether two values decode to equal messages.

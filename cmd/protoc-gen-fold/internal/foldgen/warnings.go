@@ -214,7 +214,8 @@ func zeroText(fd protoreflect.FieldDescriptor) string {
 
 // presenceHint says how a field can declare its presence.
 func presenceHint(fd protoreflect.FieldDescriptor) string {
-	if fd.HasDefault() || fd.Enum() != nil && fd.Enum().IsClosed() { // the compiler refuses IMPLICIT
+	isClosedEnum := fd.Enum() != nil && fd.Enum().IsClosed()
+	if fd.HasDefault() || isClosedEnum { // the compiler refuses IMPLICIT
 		return "set the field in every row, and give it [features.field_presence = EXPLICIT] to silence this warning"
 	}
 	return "give the field [features.field_presence = IMPLICIT] to index unset as " + zeroText(fd) +

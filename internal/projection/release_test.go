@@ -11,7 +11,9 @@ func TestATableMayTakeTheNameThatAnotherGivesUp(t *testing.T) {
 
 	for range 100 { // in each order of the map
 		got := map[string]int{"Item": 1, "ItemV2": 2, "Other": 3}
-		if renameKeys(got, former); !maps.Equal(got, want) {
+		renameKeys(got, former)
+
+		if !maps.Equal(got, want) {
 			t.Fatalf("got %v, want %v", got, want)
 		}
 	}

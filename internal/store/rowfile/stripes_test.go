@@ -16,7 +16,7 @@ func TestStripesKeepTheirMarksAsTheyGrow(t *testing.T) {
 	s.init()
 
 	var keys [][]byte
-	for _, size := range []int{0, minStripes + 1, 3 * minStripes, math.MaxInt} {
+	for _, size := range []int{0, minStripes + 1, 3 * minStripes, math.MaxInt, math.MaxInt} {
 		for range 100 {
 			keys = append(keys, fmt.Append(nil, "d", len(keys)))
 			s.mark(xxhash.Sum64(keys[len(keys)-1]), uint64(len(keys)))

@@ -68,7 +68,9 @@ func wireField(number protowire.Number, content string) string {
 func headerEntry(name string) string { return wireField(1, wireField(1, name)+wireField(2, "on")) }
 
 func pluginValue(headers string) string {
-	return wireField(1, "a") + wireField(2, wireField(1, "type.googleapis.com/plugins.v1.Headers")+wireField(2, headers))
+	config := wireField(1, "type.googleapis.com/plugins.v1.Headers") + wireField(2, headers)
+
+	return wireField(1, "a") + wireField(2, config)
 }
 
 func TestApplyComparesASchemasMessageInsideAnAny(t *testing.T) {

@@ -44,9 +44,10 @@ func newTables(t testing.TB) testTables {
 	}
 	md := files[0].Messages().Get(0)
 	id := schema.Var{Name: "id", Path: []protoreflect.FieldDescriptor{md.Fields().Get(0)}}
+	zone := schema.Var{Name: "zone"}
 	return testTables{
 		"T": {&schema.Table{Message: "T", Vars: []schema.Var{id}}, dynamicpb.NewMessageType(md), false, nil},
-		"K": {&schema.Table{Message: "K", Vars: []schema.Var{{Name: "zone"}}}, dynamicpb.NewMessageType(md), false, nil},
+		"K": {&schema.Table{Message: "K", Vars: []schema.Var{zone}}, dynamicpb.NewMessageType(md), false, nil},
 	}
 }
 

@@ -40,7 +40,8 @@ func newSecretTable(t *testing.T) secretTable {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return secretTable{Table{&schema.Table{Message: "S"}, dynamicpb.NewMessageType(files[0].Messages().Get(0)), true, nil}, t, files.AsResolver()}
+	message := dynamicpb.NewMessageType(files[0].Messages().Get(0))
+	return secretTable{Table{&schema.Table{Message: "S"}, message, true, nil}, t, files.AsResolver()}
 }
 
 // read reads one row, in which % is the placeholder.

@@ -21,7 +21,7 @@ const (
 
 var marshalStable = proto.MarshalOptions{Deterministic: true, AllowPartial: true}.Marshal
 
-// Equal is proto.Equal, but compares the content of an Any as a message if the program has its type.
+// Equal reports whether two rows are equal. It compares the content of an Any as a message if the program has its type.
 func (c *Table) Equal(a, b proto.Message) bool {
 	if proto.Equal(a, b) {
 		return true

@@ -36,7 +36,7 @@ func Inherit(path string) {
 // creates it as usual, which reports any error.
 func PrepareFolder(path string) { prepare(path, true) }
 
-// PrepareLock is PrepareFolder for a lock file.
+// PrepareLock creates a missing lock file in the way that PrepareFolder creates a folder.
 func PrepareLock(path string) { prepare(path, false) }
 
 // PrepareStore creates the directory and the lock files of a store for the owner of dir, or of the closest folder above
@@ -121,7 +121,7 @@ func createTemp(dir string, isFolder bool) (string, error) {
 	return f.Name(), f.Close()
 }
 
-// WriteFile is os.WriteFile with mode 0600. A new file is inherited.
+// WriteFile writes a file with mode 0600. If root creates it in a store, it goes to the store's owner.
 func WriteFile(path string, data []byte) error {
 	if Inherits(path) {
 		prepare(path, false)
@@ -129,7 +129,7 @@ func WriteFile(path string, data []byte) error {
 	return os.WriteFile(path, data, 0o600)
 }
 
-// Mkdir is os.Mkdir with mode 0700, and Inherit.
+// Mkdir creates a folder with mode 0700. If root creates it in a store, it goes to the store's owner.
 func Mkdir(path string) error {
 	err := os.Mkdir(path, 0o700)
 	if err == nil {
@@ -138,7 +138,7 @@ func Mkdir(path string) error {
 	return err
 }
 
-// MkdirAll is os.MkdirAll with mode 0700. Each new folder is inherited.
+// MkdirAll creates a folder and its missing parents, each as Mkdir does.
 func MkdirAll(path string) error {
 	if Self() != Root || !isMissing(path) {
 		return os.MkdirAll(path, 0o700)

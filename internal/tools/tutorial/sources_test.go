@@ -116,7 +116,10 @@ func TestFromAModuleZip(t *testing.T) {
 	hasVersion := step{commands: "go list -m " + module, prints: []string{module + " " + version}}
 	steps := append(firstRow(t, initProject),
 		hasVersion,
-		step{commands: "cd ..\n" + initProject + " flags acme.dev/toggles --example flags\ncd flags", prints: afterCopy},
+		step{
+			commands: "cd ..\n" + initProject + " flags acme.dev/toggles --example flags\ncd flags",
+			prints:   afterCopy,
+		},
 		hasVersion,
 		step{commands: "find . ! -perm -u+w"}, // the originals in the module cache are read-only
 		step{commands: "go list -deps -test . >/dev/null\ngo build -o bin/ .\nls bin", prints: []string{"toggles"}})

@@ -23,7 +23,7 @@ type Names struct {
 	Table  string
 	// Template is the buf template that gets the plugin, from the directory. By default Init looks for it.
 	Template string
-	// Example is the name of an example to copy in place of a new schema and program.
+	// Example names an example to copy in place of a new schema and program.
 	Example string
 }
 

@@ -64,7 +64,8 @@ tables and scope. Use it after the bucket was restored from an older backup, and
 shows the difference and asks, and it can be repeated.
 
 A key that was written later than the store's copy, as after the restore, is left alone and named. The exit code is
-then 1, unless --keep-later accepts those writes or --overwrite undoes them.`, 1, &f.json, func(ctx context.Context, args []string) (err error) {
+then 1, unless --keep-later accepts those writes or --overwrite undoes them. A later delete can't be seen once
+fold bucket compact has removed its marker, so that key comes back, with a warning.`, 1, &f.json, func(ctx context.Context, args []string) (err error) {
 			if f.prefix.text, err = prefixArg(args); err != nil {
 				return err
 			}
@@ -109,6 +110,11 @@ func (p *program) restoreBucket(ctx context.Context, f *restoreFlags, path strin
 		fmt.Fprintln(p.Stderr, "fold: warning: the bucket has none of the store's messages; "+
 			"make sure that the store is not of another environment")
 	}
+	if len(r.Add) > 0 && !f.overwrite {
+		if err := p.warnOfCompaction(ctx, c, x, r.Add); err != nil {
+			return err
+		}
+	}
 	total := uint64(len(r.Add) + len(r.Change) + len(r.Delete))
 	if f.dryRun {
 		return p.reportRestore(f, r, r.text("Would write", total))
@@ -133,6 +139,21 @@ func (p *program) restoreBucket(ctx context.Context, f *restoreFlags, path strin
 		r.Written, r.Conflicts = w.written, w.conflicts
 	}
 	return p.reportRestore(f, r, r.text("Wrote", r.Written))
+}
+
+// warnOfCompaction warns if the keys to add may include some that were deleted after the store's copy.
+func (p *program) warnOfCompaction(ctx context.Context, c *restore.Comparison, x *pair, add []string) error {
+	compacted, err := c.CompactedLater(ctx, x.bucket)
+	if err != nil {
+		return fmt.Errorf("check whether the bucket was compacted: %w", err)
+	}
+
+	if compacted {
+		fmt.Fprintf(p.Stderr, "fold: warning: the bucket was compacted after the store's last update, "+
+			"so keys that were deleted since may come back, even with --keep-later; "+
+			"use a newer store, or check the %s to add: %s\n", plural(len(add), "key"), cli.EscapeLines(fit(add, 400)))
+	}
+	return nil
 }
 
 func (r *restoreResult) note(s restore.Step) error {

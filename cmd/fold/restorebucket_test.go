@@ -2,11 +2,13 @@ package main
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/fold/plan"
+	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -41,4 +43,51 @@ func TestChunksHoldFewValuesAndOutlastAMarker(t *testing.T) {
 	if last := w.last(t); c.log.Last != last {
 		t.Errorf("another chunk would accept a bucket that went back from revision %d to %d", last, c.log.Last)
 	}
+}
+
+func TestRestoreWarnsOfALaterCompaction(t *testing.T) {
+	t.Parallel()
+	w := abc(t)
+	ctx := testkit.Context(t)
+	lose := func(key string) {
+		stream := testkit.Value(w.js.Stream(ctx, "KV_test"))
+		testkit.Must(t, stream.Purge(ctx, jetstream.WithPurgeSubject("$KV.test."+key)))
+	}
+	deleteAndCompact := func(key string) {
+		w.remove(t, key)
+		testkit.Must(t, w.bucket.Trimmer().Record(ctx, trim.Record{UpTo: w.last(t)}))
+		lose(key)
+	}
+
+	deleteAndCompact("route.t.a")
+	w.put(t, "d")
+	backup := t.TempDir()
+	testkit.Must(t, w.node(t, backup).Close())
+
+	const warning = "was compacted after"
+	check := func(want bool, code int, flags ...string) {
+		t.Helper()
+		out := w.expect(t, code, append([]string{"restore-bucket", backup}, flags...)...)
+		if got := strings.Contains(out, warning); got != want {
+			t.Errorf("%q: warned is %v, want %v:\n%s", flags, got, want, out)
+		}
+	}
+
+	lose("route.t.b")
+	check(false, 0, "--keep-later", "--yes")
+
+	deleteAndCompact("route.t.c")
+	check(true, 0, "--dry-run")
+	check(false, 0, "--overwrite", "--dry-run")
+	check(true, 2, "--keep-later") // stops at the question
+	check(true, 0, "--keep-later", "--yes")
+	check(false, 0, "--keep-later", "--yes")
+
+	// In another log, the marker's revision is below the backup's.
+	w.replace(t)
+	w.put(t, "c")
+	deleteAndCompact("route.t.c")
+	testkit.Eventually(t, "the warning", func() bool { // a slow reply makes the compaction look older
+		return strings.Contains(w.expect(t, 0, "restore-bucket", backup, "--keep-later", "--dry-run"), warning)
+	})
 }

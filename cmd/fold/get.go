@@ -57,8 +57,8 @@ decoded is in $raw. Exit with 1 if only the whole key is given and there is no s
 
 YAML leaves out the status fields, which fold apply refuses.
 
-To copy rows to another table, pipe the output of --as into fold apply. Each row then has the rest of its TTL.
-Status fields and the rows of sessions are left out.`, g.get)
+To copy rows to another table, pause the writers, save the output of --as, and give it to fold apply. Each row has the
+rest of its TTL. Status fields, the rows of sessions and evicted rows that only nodes keep are left out.`, g.get)
 	c.Flags().StringVar(&g.as, "as", "", "print the rows as those of another `table`, for fold apply")
 	completeFlag(c, "as", func(c *cobra.Command, _ []string, begun string) ([]string, cobra.ShellCompDirective) {
 		return g.complete(c, nil, begun)
@@ -95,7 +95,10 @@ func (g *getCommand) get(ctx context.Context, args []string) error {
 	err = g.withBucket(ctx, func(ctx context.Context, b *natskv.Bucket, prog *progress) (err error) {
 		prog.step("reading the bucket")
 		entries, err = g.read(ctx, b, selection, prog)
-		return err
+		if err != nil || g.target == nil {
+			return err
+		}
+		return g.warnOfEvictedRows(ctx, b, selection)
 	})
 	if err != nil {
 		return err

@@ -1,18 +1,22 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/cli/rowtext"
+	"github.com/typedfold/fold/internal/cli/tables"
 	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
 )
 
 // copyHint returns the advice for rows of one table that are given to another.
 func copyHint(from, to string) string {
-	return fmt.Sprintf("to copy rows, pipe `fold get %s --as %s --show-secrets` into `fold apply -f - --yes`", from, to)
+	return fmt.Sprintf("to copy rows, save the output of `fold get %s --as %s --show-secrets`, "+
+		"and run `fold apply -f FILE`", from, to)
 }
 
 // findTarget looks up the table of --as, and checks the other flags against it.
@@ -29,6 +33,28 @@ func (g *getCommand) findTarget() (err error) {
 	case g.hides(g.table): // a placeholder would keep the secret of an earlier copy
 		return cli.Usage("add --show-secrets", "table %s has secrets, which the copy would lack", g.table.Name)
 	}
+	return nil
+}
+
+// warnOfEvictedRows warns if nodes may serve selected rows that the bucket lacks. It is called after the listing, so
+// that it also covers a row that was evicted meanwhile.
+func (g *getCommand) warnOfEvictedRows(ctx context.Context, b kv.Bucket, s *tables.Selection) error {
+	if s.Whole() || !keepsEvicted(g.table.Schema) {
+		return nil
+	}
+
+	log, err := b.Info(ctx)
+	if err != nil || !protocol.HasEvicted(log.Retention.Protocol()) {
+		return err
+	}
+
+	putBack := []string{"put-back", "DIR"}
+	if s.Prefix != "" {
+		putBack = append(putBack, s.Prefix)
+	}
+	fmt.Fprintf(g.Stderr, "fold: warning: the copy lacks any row that has expired or was evicted from the bucket, "+
+		"and nodes keep such rows; to include them, first run %s with the store of a live node\n",
+		g.backquoted(putBack...))
 	return nil
 }
 

@@ -58,6 +58,11 @@ type ConsumerState struct {
 	} `json:"cluster"`
 }
 
+// IsOnLeader reports whether the consumer is on the server that info names as the stream's leader.
+func (s ConsumerState) IsOnLeader(info *jetstream.StreamInfo) bool {
+	return info.Config.Replicas <= 1 || info.Cluster == nil || s.Cluster.Leader == info.Cluster.Leader
+}
+
 // maxCreateSubject keeps a request within the server's max_control_line. A filter that does not fit is in the body
 // only.
 const maxCreateSubject = 900

@@ -97,7 +97,7 @@ func (st *Stream) deliver(
 	}
 	consumer := st.Name + "." + state.Name
 	defer func() { _ = nc.PublishRequest(st.API.Prefix+"CONSUMER.DELETE."+consumer, nc.NewRespInbox(), nil) }()
-	onLeader = info.Config.Replicas <= 1 || info.Cluster == nil || state.Cluster.Leader == info.Cluster.Leader
+	onLeader = state.IsOnLeader(info)
 	if needsLeader && !onLeader {
 		return msg, false, nil
 	}

@@ -77,6 +77,10 @@ func (w *watch) deliverLocked(m *nats.Msg, key string) {
 	case ack.StreamSeq <= w.in.last.rev:
 		w.loseLocked(fmt.Sprintf("revision %d came after %d", ack.StreamSeq, w.in.last.rev), nil)
 		return
+	case ack.ConsumerSeq == 1 && ack.StreamSeq <= w.in.position.Scanned:
+		// A restarted server has created the consumer again, and may have recovered a deleted value. See placement.go.
+		w.loseConsumerLocked(fmt.Sprintf("the consumer has started over at revision %d", ack.StreamSeq), nil)
+		return
 	default:
 		late := w.isLate(ack.StreamSeq, ack.UnixNano)
 		w.in.lagged = w.in.lagged || ack.StreamSeq != w.in.last.rev+1 && (late || w.in.late)

@@ -104,6 +104,19 @@ func TestAHoleEndsTheWatchAfterWhatCameBefore(t *testing.T) {
 	}
 }
 
+// The delivery count can't show the restart of a consumer that has delivered nothing.
+func TestAConsumerThatStartsOverEndsTheWatch(t *testing.T) {
+	for revision, want := range map[int]error{9: kv.ErrWatchLost, 10: nil} {
+		w := idleWatch(kv.AllKeys())
+		w.onMessage(status("100", "Idle Heartbeat", "Nats-Last-Consumer", "0", "Nats-Last-Stream", "9"))
+		w.onMessage(delivery(revision, 1, 0))
+
+		if _, err := next(t, w); !errors.Is(err, want) {
+			t.Errorf("revision %d after a heartbeat at 9: got error %v, want %v", revision, err, want)
+		}
+	}
+}
+
 func TestHarmlessStatuses(t *testing.T) {
 	w := idleWatch(kv.AllKeys())
 	w.onMessage(delivery(5, 1, 0))

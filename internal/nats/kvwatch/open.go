@@ -3,6 +3,7 @@ package kvwatch
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"time"
@@ -44,7 +45,19 @@ const (
 	Keys // without values
 )
 
-func (src *Source) open(ctx context.Context, req kv.OpenRequest, kind Kind) (_ *watch, err error) {
+// openTries is how many changes of the stream leader it takes for an open to fail.
+const openTries = 3
+
+func (src *Source) open(ctx context.Context, req kv.OpenRequest, kind Kind) (*watch, error) {
+	for try := 1; ; try++ {
+		w, err := src.openOnce(ctx, req, kind)
+		if !errors.Is(err, errLeaderMoved) || try == openTries {
+			return w, err
+		}
+	}
+}
+
+func (src *Source) openOnce(ctx context.Context, req kv.OpenRequest, kind Kind) (_ *watch, err error) {
 	caller := ctx
 	ctx, cancel := src.stream.Deadline(caller)
 	defer cancel()
@@ -76,8 +89,9 @@ func (src *Source) open(ctx context.Context, req kv.OpenRequest, kind Kind) (_ *
 	if err := src.checkExport(ctx, before); err != nil {
 		return nil, err
 	}
-	ctx, cancel = context.WithTimeout(caller,
-		src.stream.Timeout-time.Since(asked)+jsclient.KeyWalk(before.State.NumSubjects))
+	place := src.placementAfter(ctx, req.After.Revision(), before)
+	keyWalks := time.Duration(place.tries) * jsclient.KeyWalk(before.State.NumSubjects)
+	ctx, cancel = context.WithTimeout(caller, src.stream.Timeout-time.Since(asked)+keyWalks)
 	defer cancel()
 	w := src.newWatch(req, before)
 	w.info.Identity, w.gaps.clock = identity, serverClock{kvstream.Nanos(before.TimeStamp), asked}
@@ -86,11 +100,11 @@ func (src *Source) open(ctx context.Context, req kv.OpenRequest, kind Kind) (_ *
 		natsperm.Local(src.stream.API.Conn).Store(kvstream.WatchedKeys(src.stream.Prefix), src.stream.LargeKeys)
 	}
 	config := w.consumerConfig(&before.Config, kind == Keys)
-	state, err := src.stream.API.CreateConsumer(ctx, before, config)
+	state, err := src.createConsumer(ctx, before, config, place)
 	if jsclient.Code(err) == jsclient.CodeConsumerLimit && first && req.Abandoned != "" {
 		// That one may have held the last place.
 		awaitRemoval()
-		state, err = src.stream.API.CreateConsumer(ctx, before, config)
+		state, err = src.createConsumer(ctx, before, config, place)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("create consumer: %w", jsclient.AsBucketError(src.stream.Bucket, err))
@@ -114,6 +128,9 @@ func (src *Source) open(ctx context.Context, req kv.OpenRequest, kind Kind) (_ *
 	after, err := w.checkConsumer(ctx, state)
 	if err != nil {
 		return nil, err
+	}
+	if !place.allows(state, after) {
+		return nil, &lostError{bucket: src.stream.Bucket, why: "check consumer", err: errLeaderMoved}
 	}
 	awaitRemoval()
 	w.mu.Lock()

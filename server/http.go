@@ -224,10 +224,13 @@ type streamJSON struct {
 	Memory    bool           `json:"memory"`
 	Retention *retentionJSON `json:"retention,omitempty"`
 	Bytes     uint64         `json:"bytes"`
+
+	Unavailable bool `json:"unavailable,omitempty"`
 }
 
 func streamJSONOf(d node.Description) streamJSON {
 	s := streamJSON{Addr: d.Addr.String(), Created: d.Created, Replicas: d.Replicas, Memory: d.Memory, Bytes: d.Bytes}
+	s.Unavailable = d.Unavailable
 	if r := d.Retention; r != (node.Retention{}) {
 		s.Retention = &retentionJSON{MaxBytes: r.MaxBytes, MaxRecords: r.MaxRecords}
 		if r.MaxAge > 0 {

@@ -408,6 +408,9 @@ components:
         memory: {type: boolean}
         retention: {$ref: "#/components/schemas/Retention"}
         bytes: {type: integer}
+        unavailable:
+          type: boolean
+          description: Set in a listing if the stream has no leader in JetStream. All fields but addr may then be zero or out of date.
     Description:
       allOf:
         - {$ref: "#/components/schemas/Stream"}

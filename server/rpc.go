@@ -126,7 +126,8 @@ func (r rpc) ListStreams(ctx context.Context, q *connect.Request[novav1.ListStre
 func streamOf(d node.Description) *novav1.Stream {
 	s := &novav1.Stream{
 		Addr: d.Addr.String(), Created: timestamppb.New(d.Created), Replicas: uint32(max(d.Replicas, 0)), Memory: d.Memory, Bytes: d.Bytes,
-		Retention: &novav1.Retention{MaxBytes: d.Retention.MaxBytes, MaxRecords: d.Retention.MaxRecords},
+		Retention:   &novav1.Retention{MaxBytes: d.Retention.MaxBytes, MaxRecords: d.Retention.MaxRecords},
+		Unavailable: d.Unavailable,
 	}
 	if d.Retention.MaxAge > 0 {
 		s.Retention.MaxAge = durationpb.New(d.Retention.MaxAge)

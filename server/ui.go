@@ -120,6 +120,10 @@ func (s *Server) viewStreams(ctx context.Context, v *view, from nova.Addr) {
 	var g errgroup.Group
 	g.SetLimit(uiReads)
 	for i, d := range all[start:end] {
+		if d.Unavailable {
+			v.Streams[i] = streamView{Description: d, Problem: "unavailable: the stream has no leader in JetStream"}
+			continue
+		}
 		g.Go(func() error {
 			stored, err := s.node.Stored(ctx, d.Addr)
 			v.Streams[i] = streamView{d, stored, problemText(err)}

@@ -65,6 +65,10 @@ func (v *view) streamList() g.Node {
 }
 
 func (v *view) streamCells(s streamView) g.Group {
+	if s.Unavailable {
+		return g.Group{addrCell(s.Addr), v.tailCells(s), h.Td(ui.WideNum), h.Td(ui.Num)}
+	}
+
 	storage := "file"
 	if s.Memory {
 		storage = "memory"

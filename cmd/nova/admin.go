@@ -35,12 +35,14 @@ type streamFacts struct {
 	MaxBytes   uint64    `json:"max_bytes,omitempty"`
 	MaxRecords uint64    `json:"max_records,omitempty"`
 	Bytes      uint64    `json:"bytes"`
+
+	Unavailable bool `json:"unavailable,omitempty"`
 }
 
 func factsOf(s client.Stream) streamFacts {
 	f := streamFacts{
 		Addr: s.Addr, Created: s.Created.UTC(), Replicas: s.Replicas, Memory: s.Memory,
-		MaxBytes: s.Retention.MaxBytes, MaxRecords: s.Retention.MaxRecords, Bytes: s.Bytes,
+		MaxBytes: s.Retention.MaxBytes, MaxRecords: s.Retention.MaxRecords, Bytes: s.Bytes, Unavailable: s.Unavailable,
 	}
 	if s.Retention.MaxAge > 0 {
 		f.MaxAge = s.Retention.MaxAge.String()
@@ -131,6 +133,10 @@ func (p *program) lsVerb() *cobra.Command {
 				t := cli.Table{Width: p.Width, Keys: 1}
 				t.Add("STREAM", "REPLICAS", "STORAGE", "BYTES", "CREATED")
 				for _, s := range out.Streams {
+					if s.Unavailable {
+						t.Add(s.Addr, "-", "unavailable", "-", "-")
+						continue
+					}
 					t.Add(s.Addr, fmt.Sprint(s.Replicas), s.storage(), fmt.Sprint(s.Bytes), s.Created.Format(time.RFC3339))
 				}
 				t.Print(w)

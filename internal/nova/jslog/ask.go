@@ -81,13 +81,20 @@ func (c *Client) ping(ctx context.Context, api string) error {
 // once makes one attempt at a request that publishes to subjects. No answer in time is nats.ErrTimeout;
 // context.DeadlineExceeded is always the caller's deadline.
 func (c *Client) once(ctx context.Context, request func(context.Context) error, subjects ...string) error {
+	return c.onceWithin(ctx, requestTimeout, request, subjects...)
+}
+
+// onceWithin is once with another timeout.
+func (c *Client) onceWithin(
+	ctx context.Context, timeout time.Duration, request func(context.Context) error, subjects ...string,
+) error {
 	watched, stop := natsperm.Watch(ctx, c.nc, append(subjects, c.replies)...)
 	defer stop()
-	asking, cancel := context.WithTimeout(watched, requestTimeout)
+	asking, cancel := context.WithTimeout(watched, timeout)
 	defer cancel()
 	err := natsperm.Cause(watched, request(asking))
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
-		return fmt.Errorf("%w: no answer within %v", nats.ErrTimeout, requestTimeout)
+		return fmt.Errorf("%w: no answer within %v", nats.ErrTimeout, timeout)
 	}
 	return translate(err)
 }

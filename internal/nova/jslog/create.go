@@ -15,7 +15,6 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 	"github.com/nats-io/nuid"
 
-	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/sys/backoff"
 )
@@ -254,58 +253,8 @@ type Description struct {
 	Retention Retention
 	Bytes     uint64
 	Frames    uint64
-}
-
-// List returns the streams of a namespace, or of all namespaces if it is "".
-func (c *Client) List(ctx context.Context, namespace string) ([]Description, error) {
-	subject := subjectPrefix + ">"
-	if namespace != "" {
-		subject = subjectPrefix + namespace + ".>"
-	}
-	infos, err := c.list(ctx, subject)
-	if err != nil {
-		return nil, fmt.Errorf("list streams: %w", err)
-	}
-	var all []Description
-	for _, info := range infos {
-		d, ok, err := describe(info)
-		if err != nil {
-			return nil, err
-		}
-		if ok && (namespace == "" || d.Addr.Namespace == namespace) {
-			all = append(all, d)
-		}
-	}
-	return all, nil
-}
-
-// listTimeout bounds one attempt to list streams. A cluster waits 4 s for streams without a leader before it answers.
-const listTimeout = 5 * time.Second
-
-func (c *Client) list(ctx context.Context, subject string) (infos []*jetstream.StreamInfo, err error) {
-	if c.nc.MaxPayload() < listPageBytes {
-		if infos, local, err := c.listByName(ctx, subject); !local {
-			return infos, err
-		}
-	}
-	err = c.retry(ctx, func() error {
-		watched, stop := natsperm.Watch(ctx, c.nc, c.prefix+"STREAM.LIST", c.replies)
-		defer stop()
-		silent := time.AfterFunc(listTimeout, stop)
-		defer silent.Stop()
-		lister := c.js.ListStreams(watched, jetstream.WithStreamListSubject(subject))
-		infos = nil
-		for info := range lister.Info() {
-			infos = append(infos, info)
-			silent.Reset(listTimeout)
-		}
-		err := natsperm.Cause(watched, lister.Err())
-		if errors.Is(err, context.Canceled) && ctx.Err() == nil {
-			return fmt.Errorf("%w: no answer within %v", nats.ErrTimeout, listTimeout)
-		}
-		return translate(err)
-	})
-	return infos, err
+	// Unavailable is set by List if the stream has no leader in JetStream. Only Addr is reliable then.
+	Unavailable bool
 }
 
 // Describe returns the stream's current Description.

@@ -35,6 +35,7 @@ const (
 	codeOffline          jetstream.ErrorCode = 10118
 	codeNoTier           jetstream.ErrorCode = 10120
 	codeBatchIncomplete  jetstream.ErrorCode = 10176
+	codeOfflineReason    jetstream.ErrorCode = 10194
 	codeBatchTooLarge    jetstream.ErrorCode = 10199
 	codeBatchesInFlight  jetstream.ErrorCode = 10210
 )

@@ -171,35 +171,3 @@ func (l *Log) createDirect(
 	}
 	return &answer.ConsumerInfo, nil
 }
-
-// listPageBytes bounds a page of STREAM.LIST, which has 256 streams. One of ours takes less than 4 KiB.
-const listPageBytes = 256 * 4 << 10
-
-// listByName lists streams with a request for each, for a connection whose max_payload is below listPageBytes. It
-// stops and reports local if the streams are on the connection's own server or cluster.
-func (c *Client) listByName(ctx context.Context, subject string) (all []*jetstream.StreamInfo, local bool, err error) {
-	var names []string
-	err = c.ask(ctx, "STREAM.NAMES", func(ctx context.Context) error {
-		lister := c.js.StreamNames(ctx, jetstream.WithStreamListSubject(subject))
-		names = nil
-		for name := range lister.Name() {
-			names = append(names, name)
-		}
-		return lister.Err()
-	})
-	if err != nil {
-		return nil, false, err
-	}
-	for _, name := range names {
-		switch s, err := c.lookUp(ctx, name); {
-		case errors.Is(err, ErrNotFound): // deleted meanwhile
-		case err != nil:
-			return nil, false, err
-		case jsapi.Local(c.nc, s.CachedInfo()):
-			return nil, true, nil
-		default:
-			all = append(all, s.CachedInfo())
-		}
-	}
-	return all, false, nil
-}

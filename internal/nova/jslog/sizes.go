@@ -13,8 +13,9 @@ import (
 )
 
 const (
-	// messageOverhead is JetStream's overhead per message: 34 bytes in files, 16 in memory.
+	// messageOverhead is JetStream's overhead per message in files, and memoryOverhead that in memory.
 	messageOverhead = 34
+	memoryOverhead  = 16
 	// maxControlHeaders bounds the headers of a control message, excluding the names in them.
 	maxControlHeaders = 512
 	// sizesAtOnce is the number of messages per fetch.
@@ -27,7 +28,8 @@ func (l *Log) ControlBytes() uint64 {
 }
 
 // Sizes calls take with each frame's sequence and an upper bound for its stored size, until take returns false or the log's
-// current end. It reads no payloads.
+// current end. It reads no payloads. It ends early if it notices that frames were skipped, as when a purge overtakes
+// it. Appends can hide that.
 func (l *Log) Sizes(ctx context.Context, take func(seq, bytes uint64) bool) error {
 	c, err := l.newConsumer(ctx, jetstream.ConsumerConfig{DeliverPolicy: jetstream.DeliverAllPolicy, HeadersOnly: true})
 	if err != nil {
@@ -37,9 +39,18 @@ func (l *Log) Sizes(ctx context.Context, take func(seq, bytes uint64) bool) erro
 	defer l.deleteConsumer(info.Name)
 	ctx, stop := natsperm.Watch(ctx, l.nc, l.api("CONSUMER.MSG.NEXT", info.Name))
 	defer stop()
+
+	var last *jetstream.MsgMetadata
+	next := func(at *jetstream.MsgMetadata, bytes uint64) bool {
+		if last != nil && skipped(last, at) {
+			return false
+		}
+		last = at
+		return take(at.Sequence.Stream, bytes) && at.NumPending > 0
+	}
 	for left := info.NumPending; left > 0; {
 		n := min(left, sizesAtOnce, uint64(cmp.Or(info.Config.MaxRequestBatch, sizesAtOnce)))
-		if more, err := l.someSizes(ctx, c, int(n), take); err != nil || !more {
+		if more, err := l.someSizes(ctx, c, int(n), next); err != nil || !more {
 			return translate(natsperm.Cause(ctx, err))
 		}
 		left -= n
@@ -47,8 +58,17 @@ func (l *Log) Sizes(ctx context.Context, take func(seq, bytes uint64) bool) erro
 	return nil
 }
 
+// skipped reports whether frames between two deliveries were lost on the way, or purged.
+func skipped(last, next *jetstream.MsgMetadata) bool {
+	lost := next.Sequence.Consumer != last.Sequence.Consumer+1
+	purged := next.Sequence.Stream > last.Sequence.Stream+1 && next.NumPending+1 < last.NumPending
+	return lost || purged
+}
+
 // someSizes fetches the sizes of n messages.
-func (l *Log) someSizes(ctx context.Context, c jetstream.Consumer, n int, take func(seq, bytes uint64) bool) (more bool, err error) {
+func (l *Log) someSizes(
+	ctx context.Context, c jetstream.Consumer, n int, take func(at *jetstream.MsgMetadata, bytes uint64) bool,
+) (more bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	batch, err := c.Fetch(n, jetstream.FetchContext(ctx))
@@ -57,8 +77,8 @@ func (l *Log) someSizes(ctx context.Context, c jetstream.Consumer, n int, take f
 	}
 	for m := range batch.Messages() {
 		n--
-		seq, bytes, err := l.sizeOf(m)
-		if err != nil || !take(seq, bytes) {
+		at, bytes, err := l.sizeOf(m)
+		if err != nil || !take(at, bytes) {
 			return false, err
 		}
 	}
@@ -68,16 +88,21 @@ func (l *Log) someSizes(ctx context.Context, c jetstream.Consumer, n int, take f
 	return true, nil
 }
 
-func (l *Log) sizeOf(m jetstream.Msg) (seq, bytes uint64, err error) {
-	at, err := m.Metadata()
+func (l *Log) sizeOf(m jetstream.Msg) (at *jetstream.MsgMetadata, bytes uint64, err error) {
+	at, err = m.Metadata()
 	if err != nil {
-		return 0, 0, fmt.Errorf("sizes of %s: %w", l.addr, err)
+		return nil, 0, fmt.Errorf("sizes of %s: %w", l.addr, err)
 	}
 	payload, err := strconv.ParseUint(m.Headers().Get(nats.MsgSize), 10, 64)
 	if err != nil {
-		return 0, 0, fmt.Errorf("sizes of %s: log sequence %d: %w", l.addr, at.Sequence.Stream, err)
+		return nil, 0, fmt.Errorf("sizes of %s: log sequence %d: %w", l.addr, at.Sequence.Stream, err)
 	}
-	return at.Sequence.Stream, messageOverhead + uint64(len(l.record)) + headerBytes(m.Headers()) + payload, nil
+
+	overhead := uint64(messageOverhead)
+	if l.stream.CachedInfo().Config.Storage == jetstream.MemoryStorage {
+		overhead = memoryOverhead
+	}
+	return at, overhead + uint64(len(l.record)) + headerBytes(m.Headers()) + payload, nil
 }
 
 // headerBytes returns the encoded size of the headers.

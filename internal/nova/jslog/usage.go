@@ -20,12 +20,21 @@ type Usage struct {
 	LastSeq   uint64    // of any message
 	Removed   uint64    // the log sequences without a message; decreases only if the log goes back in time
 	Oldest    time.Time // no message was stored earlier, by the clock of NATS
+	// Ahead is an upper bound for how far this machine's clock is ahead of that of NATS. It is never negative.
+	Ahead time.Duration
+	// Unavailable is set by Usages if the stream has no leader in JetStream. Only Addr is reliable then.
+	Unavailable bool
 }
 
 func usageOf(info *jetstream.StreamInfo) (Usage, bool, error) {
 	d, ok, err := describe(info)
 	state := info.State
 	controls := max(state.NumSubjects, 1) - 1 // each other subject has at least one message
+
+	var ahead time.Duration
+	if !info.TimeStamp.IsZero() {
+		ahead = max(time.Since(info.TimeStamp), 0)
+	}
 
 	return Usage{
 		Addr:      d.Addr,
@@ -36,6 +45,7 @@ func usageOf(info *jetstream.StreamInfo) (Usage, bool, error) {
 		LastSeq:   state.LastSeq,
 		Removed:   state.LastSeq - state.Msgs,
 		Oldest:    state.FirstTime,
+		Ahead:     ahead,
 	}, ok, err
 }
 
@@ -52,14 +62,15 @@ func (l *Log) Usage(ctx context.Context) (Usage, error) {
 
 // Usages returns the Usage of every stream whose retention can be parsed.
 func (c *Client) Usages(ctx context.Context) ([]Usage, error) {
-	infos, err := c.list(ctx, subjectPrefix+">")
+	streams, err := c.list(ctx, subjectPrefix+">")
 	if err != nil {
 		return nil, fmt.Errorf("list streams: %w", err)
 	}
 
 	var all []Usage
-	for _, info := range infos {
-		if u, ok, err := usageOf(info); ok && err == nil {
+	for _, s := range streams {
+		if u, ok, err := usageOf(s.info); ok && err == nil {
+			u.Unavailable = s.unavailable
 			all = append(all, u)
 		}
 	}

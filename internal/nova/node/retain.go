@@ -1,9 +1,9 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/typedfold/fold/internal/nova/frame"
@@ -42,7 +42,7 @@ func (r *retained) ageDue(clock func() time.Time) bool {
 		return false
 	}
 
-	cutoff := timeBy(clock).Add(-maxAge)
+	cutoff := r.cutoff(clock)
 	allYoung := clock == nil && r.usage.Oldest.After(cutoff) // another clock is not comparable with that of NATS
 	return !allYoung && r.firstEnds < cutoff.UnixMilli()
 }
@@ -56,18 +56,22 @@ func (r *retained) sizeDue() bool {
 
 func (r *retained) due(clock func() time.Time) bool { return r.ageDue(clock) || r.sizeDue() }
 
-func timeBy(clock func() time.Time) time.Time {
+// cutoff returns the time before which records have exceeded the max age. Without a given clock it goes by the earlier
+// of this machine's and that of NATS, so that one fast clock removes nothing early.
+func (r *retained) cutoff(clock func() time.Time) time.Time {
+	now := time.Now().Add(-r.usage.Ahead)
 	if clock != nil {
-		return clock()
+		now = clock()
 	}
-	return time.Now()
+	return now.Add(-r.usage.Retention.MaxAge)
 }
 
 // apply removes the frames that are due. It sends no request if none can be.
 func (r *retained) apply(ctx context.Context, log *jslog.Log, clock func() time.Time) (err error) {
 	var byAge, byRecords, byBytes uint64
+	sized := true
 	if r.ageDue(clock) {
-		if byAge, err = r.overAge(ctx, log, timeBy(clock).Add(-r.usage.Retention.MaxAge)); err != nil {
+		if byAge, err = r.overAge(ctx, log, r.cutoff(clock)); err != nil {
 			return err
 		}
 	}
@@ -75,7 +79,7 @@ func (r *retained) apply(ctx context.Context, log *jslog.Log, clock func() time.
 		if byRecords, err = overRecords(ctx, log, r.usage); err != nil {
 			return err
 		}
-		if byBytes, err = overBytes(ctx, log, r.usage); err != nil {
+		if byBytes, sized, err = overBytes(ctx, log, r.usage); err != nil {
 			return err
 		}
 	}
@@ -85,7 +89,7 @@ func (r *retained) apply(ctx context.Context, log *jslog.Log, clock func() time.
 			return err
 		}
 	}
-	r.sized = true
+	r.sized = sized
 	return nil
 }
 
@@ -123,31 +127,96 @@ func overRecords(ctx context.Context, log *jslog.Log, u jslog.Usage) (uint64, er
 	return seq, err
 }
 
-// overBytes returns the log sequence before which frames can be removed so that at least MaxBytes remain, or 0.
-func overBytes(ctx context.Context, log *jslog.Log, u jslog.Usage) (uint64, error) {
+const (
+	// maxCounts is how often overBytes counts if purges overtake it. The next round then tries again.
+	maxCounts = 3
+	// maxCounted bounds the frames of one count, and so its memory to 16 MiB.
+	maxCounted = 1 << 20
+)
+
+// sizedLog is the part of a jslog.Log that overBytes reads.
+type sizedLog interface {
+	ControlBytes() uint64
+	Sizes(ctx context.Context, take func(seq, bytes uint64) bool) error
+	From(ctx context.Context, seq uint64) (jslog.Stored, error)
+	Usage(ctx context.Context) (jslog.Usage, error)
+}
+
+type frameSize struct{ seq, bytes uint64 }
+
+// overBytes returns the log sequence before which frames can be removed so that at least MaxBytes remain, or 0. Unless
+// it reports complete, more frames may be due.
+func overBytes(ctx context.Context, log sizedLog, u jslog.Usage) (before uint64, complete bool, err error) {
+	for range maxCounts {
+		excess := excessBytes(log, u)
+		if excess == 0 {
+			return 0, true, nil
+		}
+
+		sizes, err := oldestSizes(ctx, log, excess)
+		if err != nil {
+			return 0, false, err
+		}
+		if len(sizes) > 0 && sizes[0].bytes > excess {
+			return 0, true, nil
+		}
+
+		// A purge during the count makes it skip frames, but none that is still in the log. So only the sizes from the
+		// current first frame on are used. The total is read last: a purge in between then leaves too much, never too
+		// little.
+		first, err := log.From(ctx, 1)
+		if err != nil {
+			return 0, false, err
+		}
+		now, err := log.Usage(ctx)
+		if err != nil {
+			return 0, false, err
+		}
+
+		if before, complete = cutAt(sizes, first.Seq, excessBytes(log, now)); before > 0 {
+			return before, complete && now.Removed == u.Removed, nil
+		}
+		u = now
+	}
+	return 0, false, nil
+}
+
+// excessBytes returns a lower bound for the bytes of frames beyond MaxBytes.
+func excessBytes(log sizedLog, u jslog.Usage) uint64 {
 	limit := u.Retention.MaxBytes
-	frameBytes := func(u jslog.Usage) uint64 { return u.Bytes - min(u.Bytes, log.ControlBytes()) }
-	if limit == 0 || frameBytes(u) <= limit {
-		return 0, nil
+	frames := u.Bytes - min(u.Bytes, log.ControlBytes())
+	if limit == 0 || frames <= limit {
+		return 0
+	}
+	return frames - limit
+}
+
+// oldestSizes returns the sizes of the oldest frames, up to the one with which their sum exceeds excess.
+func oldestSizes(ctx context.Context, log sizedLog, excess uint64) (sizes []frameSize, err error) {
+	var sum uint64
+	err = log.Sizes(ctx, func(seq, bytes uint64) bool {
+		sizes = append(sizes, frameSize{seq, bytes})
+		sum += bytes
+		return sum <= excess && len(sizes) < maxCounted
+	})
+	return sizes, err
+}
+
+// cutAt returns the last log sequence in sizes before which the frames from first on have at most excess bytes, and
+// whether the frame there must remain. It returns 0 if first is not in sizes.
+func cutAt(sizes []frameSize, first, excess uint64) (before uint64, complete bool) {
+	start := slices.IndexFunc(sizes, func(f frameSize) bool { return f.seq == first })
+	if start < 0 {
+		return 0, false
 	}
 
-	// The total is read after the first size. An earlier one might count frames that another node has removed since,
-	// and as many bytes again would go.
-	var before, left uint64
-	var failed error
-	err := log.Sizes(ctx, func(seq, bytes uint64) bool {
-		if before == 0 {
-			u, failed = log.Usage(ctx)
-			left = frameBytes(u)
+	for _, f := range sizes[start:] {
+		if f.bytes > excess {
+			return f.seq, true
 		}
-		before = seq
-		if failed != nil || left < limit+bytes {
-			return false
-		}
-		left -= bytes
-		return true
-	})
-	return before, cmp.Or(failed, err)
+		excess -= f.bytes
+	}
+	return sizes[len(sizes)-1].seq, false
 }
 
 // idlePause returns how often to ask about each of so many idle streams: five of them in each interval, but each at

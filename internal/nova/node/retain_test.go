@@ -99,3 +99,67 @@ func TestSmallMaxBytes(t *testing.T) {
 		t.Errorf("the first record that is left is %d", first)
 	}
 }
+
+// trimmedLog has frames of 10 bytes from first to 100, and a limit of 30 frames. It is trimmed before each step of a
+// reader.
+type trimmedLog struct {
+	first uint64
+	steps int
+	trim  func(step int) (frames uint64)
+}
+
+func (l *trimmedLog) step() uint64 {
+	l.steps++
+	l.first = min(l.first+l.trim(l.steps), 100)
+	return l.first
+}
+
+func (l *trimmedLog) ControlBytes() uint64 { return 0 }
+
+func (l *trimmedLog) Sizes(_ context.Context, take func(seq, bytes uint64) bool) error {
+	for seq := l.step(); seq <= 100 && take(seq, 10); {
+		seq = max(seq+1, l.step())
+	}
+	return nil
+}
+
+func (l *trimmedLog) From(context.Context, uint64) (jslog.Stored, error) {
+	return jslog.Stored{Seq: l.step()}, nil
+}
+
+func (l *trimmedLog) Usage(context.Context) (jslog.Usage, error) {
+	removed := l.step() - 1
+	return jslog.Usage{Retention: Retention{MaxBytes: 300}, Bytes: 10 * (100 - removed), Removed: removed}, nil
+}
+
+func TestMaxBytesIsExactBesideATrim(t *testing.T) {
+	ctx := testkit.Context(t)
+	for at := range 80 {
+		for frames := range uint64(100) {
+			l := &trimmedLog{first: 1, trim: func(step int) uint64 {
+				if step == at {
+					return frames
+				}
+				return 0
+			}}
+			before, complete, err := overBytes(ctx, l, testkit.Value(l.Usage(ctx)))
+			testkit.Must(t, err)
+
+			got := max(before, l.first)
+			want := max(71, l.first)
+			if got > want || complete && got != want {
+				t.Fatalf("%d frames trimmed at step %d: the first frame is %d, want %d", frames, at, got, want)
+			}
+		}
+	}
+}
+
+func TestMaxBytesAppliesBesideSteadyTrims(t *testing.T) {
+	ctx := testkit.Context(t)
+	l := &trimmedLog{first: 1, trim: func(step int) uint64 { return uint64(step % 2) }}
+
+	before, _, err := overBytes(ctx, l, testkit.Value(l.Usage(ctx)))
+	if err != nil || before < 70 || before > 71 {
+		t.Errorf("got log sequence %d, %v; want 70 or 71", before, err)
+	}
+}

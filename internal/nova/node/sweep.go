@@ -96,8 +96,9 @@ type sweeper struct {
 // swept is a stream of the last listing.
 type swept struct {
 	retained
-	notBefore time.Time // of the next visit; a listing clears it
-	settled   time.Time // see sweeper.settle
+	notBefore   time.Time // of the next visit; a listing clears it
+	settled     time.Time // see sweeper.settle
+	unavailable bool      // it had no leader in JetStream, so a visit would only hold up the others
 }
 
 func (n *Node) startSweeper(logs *jslog.Client, prefix string) error {
@@ -167,7 +168,7 @@ func (w *sweeper) round() {
 
 	began := time.Now()
 	for _, s := range w.streams {
-		if began.Before(s.notBefore) || began.Before(s.settled) || !s.due(w.n.o.Now) {
+		if s.unavailable || began.Before(s.notBefore) || began.Before(s.settled) || !s.due(w.n.o.Now) {
 			continue
 		}
 		until(w.n.done, sweepTimeout, func(ctx context.Context) { w.visit(ctx, s) })
@@ -199,19 +200,28 @@ func (w *sweeper) list(ctx context.Context) {
 		return
 	}
 
+	pause := idlePause(len(all), w.every)
 	streams := make(map[nova.Addr]*swept, len(all))
 	for _, u := range all {
 		s := new(swept)
 		if known := w.streams[u.Addr]; known != nil {
 			s.retained = known.retained
 			s.settled = known.settled
+			s.unavailable = known.unavailable
 		}
-		w.observe(s, u)
+
+		switch {
+		case !u.Unavailable:
+			w.observe(s, u)
+		case !s.unavailable: // probably an election, which ends soon
+			pause = min(pause, retryRounds*w.every)
+		}
+		s.unavailable = u.Unavailable
 		streams[u.Addr] = s
 	}
 	w.streams = streams
 	w.failing = false
-	w.listAt = time.Now().Add(idlePause(len(all), w.every) - w.every/2) // between two ticks
+	w.listAt = time.Now().Add(pause - w.every/2) // between two ticks
 }
 
 // observe takes a stream's newer Usage, and reports whether the stream was written since the last.

@@ -2,6 +2,8 @@ package node
 
 import (
 	"context"
+	"regexp"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -251,4 +253,63 @@ func TestFormatOfAnnouncement(t *testing.T) {
 		m = testkit.Value(sub.NextMsgWithContext(testkit.Context(t)))
 	}
 	testkit.Released(t, "a node's announcement", m.Data, n.id+" $JS.API."+nc.ConnectedServerId())
+}
+
+// rewriteReplies makes the sweeper see JetStream's replies as rewrite changes them.
+func rewriteReplies(t *testing.T, w *sweeper, rewrite func(reply string) string) {
+	ctx := testkit.Context(t)
+	nc := w.n.nc
+	testkit.Value(nc.Subscribe("proxy.>", func(m *nats.Msg) {
+		subject := "$JS.API" + strings.TrimPrefix(m.Subject, "proxy")
+		if reply, err := nc.RequestWithContext(ctx, subject, m.Data); err == nil {
+			_ = m.Respond([]byte(rewrite(string(reply.Data))))
+		}
+	}))
+	w.logs = jslog.NewClient(nc, testkit.Value(jetstream.NewWithAPIPrefix(nc, "proxy")), testkit.Patience)
+}
+
+func TestSweepSkipsAStreamOnlyWhileItIsUnavailable(t *testing.T) {
+	ctx := testkit.Context(t)
+	srv := natstest.New(t)
+	abandoned(t, srv, Retention{MaxRecords: 2})
+	w, _ := manualSweeper(t, srv, nil)
+
+	var elected atomic.Bool
+	rewriteReplies(t, w, func(reply string) string {
+		if !elected.Load() {
+			reply = strings.Replace(reply, `"state":`, `"cluster":{"name":"hub"},"state":`, 1)
+		}
+		return strings.Replace(reply, `"total":1,`, `"total":2,"missing":["NOVA=a=down"],`, 1)
+	})
+
+	for _, want := range []uint64{0, 3} {
+		w.listAt = time.Time{}
+		w.round()
+		if first := stream(t, w.n).first(ctx, t); first != want {
+			t.Errorf("the first record is %d, want %d", first, want)
+		}
+		elected.Store(true)
+	}
+}
+
+func TestSweepWithAFastClockRemovesNothingEarly(t *testing.T) {
+	ctx := testkit.Context(t)
+	srv := natstest.New(t)
+	behind := func() time.Time { return time.Now().Add(-2 * time.Hour) }
+	n, _ := testNodeWith(t, srv, Options{RetainEvery: time.Hour, Now: behind, AckTimeout: testkit.Patience})
+	testkit.Must(t, n.Create(ctx, addr, Config{Retention: Retention{MaxAge: time.Hour}}))
+	for range 3 {
+		testkit.Value(stream(t, n).Append(ctx, one("fresh")))
+	}
+
+	w, _ := manualSweeper(t, srv, nil)
+	times := regexp.MustCompile(`("(?:first_)?ts"):"[^"]*"`)
+	rewriteReplies(t, w, func(reply string) string {
+		return times.ReplaceAllString(reply, `$1:"`+behind().Format(time.RFC3339)+`"`)
+	})
+	w.round()
+
+	if first := stream(t, n).first(ctx, t); first != 0 || len(w.streams) != 1 {
+		t.Errorf("the first record is %d, with %d streams listed; want 0 and 1", first, len(w.streams))
+	}
 }

@@ -1746,7 +1746,10 @@ type Stream struct {
 	Memory    bool                   `protobuf:"varint,4,opt,name=memory,proto3" json:"memory,omitempty"`
 	Retention *Retention             `protobuf:"bytes,5,opt,name=retention,proto3" json:"retention,omitempty"`
 	// The size of the stream in JetStream.
-	Bytes         uint64 `protobuf:"varint,6,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	Bytes uint64 `protobuf:"varint,6,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	// Set in a listing if the stream has no leader in JetStream, as during an
+	// election. All fields but addr may then be unset or out of date.
+	Unavailable   bool `protobuf:"varint,7,opt,name=unavailable,proto3" json:"unavailable,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1821,6 +1824,13 @@ func (x *Stream) GetBytes() uint64 {
 		return x.Bytes
 	}
 	return 0
+}
+
+func (x *Stream) GetUnavailable() bool {
+	if x != nil {
+		return x.Unavailable
+	}
+	return false
 }
 
 type DescribeStreamRequest struct {
@@ -2306,14 +2316,15 @@ const file_nova_v1_dataplane_proto_rawDesc = "" +
 	"\x12ListStreamsRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\"@\n" +
 	"\x13ListStreamsResponse\x12)\n" +
-	"\astreams\x18\x01 \x03(\v2\x0f.nova.v1.StreamR\astreams\"\xce\x01\n" +
+	"\astreams\x18\x01 \x03(\v2\x0f.nova.v1.StreamR\astreams\"\xf0\x01\n" +
 	"\x06Stream\x12\x12\n" +
 	"\x04addr\x18\x01 \x01(\tR\x04addr\x124\n" +
 	"\acreated\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\acreated\x12\x1a\n" +
 	"\breplicas\x18\x03 \x01(\rR\breplicas\x12\x16\n" +
 	"\x06memory\x18\x04 \x01(\bR\x06memory\x120\n" +
 	"\tretention\x18\x05 \x01(\v2\x12.nova.v1.RetentionR\tretention\x12\x14\n" +
-	"\x05bytes\x18\x06 \x01(\x04R\x05bytes\"+\n" +
+	"\x05bytes\x18\x06 \x01(\x04R\x05bytes\x12 \n" +
+	"\vunavailable\x18\a \x01(\bR\vunavailable\"+\n" +
 	"\x15DescribeStreamRequest\x12\x12\n" +
 	"\x04addr\x18\x01 \x01(\tR\x04addr\"\xce\x01\n" +
 	"\x16DescribeStreamResponse\x12'\n" +

@@ -16,7 +16,8 @@ import (
 
 type compactFlags struct {
 	changeFlags
-	olderThan time.Duration
+	olderThan     time.Duration
+	includePurges bool
 }
 
 // compactResult is the output of fold bucket compact.
@@ -32,6 +33,7 @@ func (p *program) compactBucketVerb() *cobra.Command {
 that is written meanwhile, and works on a full or a fenced bucket. You can interrupt it and run it again.
 
 A node that was away for longer than --older-than finds the deletes with an audit.
+The markers of purges stay unless you give --include-purges, so that a revoked key stays revoked.
 The command refuses a bucket with one replica and file storage, where a crash would bring deleted rows back.`,
 		1, &f.json, func(ctx context.Context, args []string) error {
 			f.bucket = args[0]
@@ -45,6 +47,7 @@ The command refuses a bucket with one replica and file storage, where a crash wo
 	c.Args = cli.Args(1, 1, "fold bucket compact NAME")
 
 	c.Flags().DurationVar(&f.olderThan, "older-than", setup.DefaultMarkerAge, "remove only markers at least this old")
+	c.Flags().BoolVar(&f.includePurges, "include-purges", false, "also remove the markers of purges")
 	c.Flags().BoolVarP(&f.yes, "yes", "y", false, "do not ask for confirmation")
 	c.Flags().BoolVar(&f.dryRun, "dry-run", false, "count the markers, and change nothing")
 	f.serverFlags.add(c)
@@ -73,8 +76,9 @@ func (p *program) compact(ctx context.Context, f *compactFlags, prog *progress) 
 
 	prog.step("counting the delete markers")
 	plan, err := setup.Of(js, f.bucket).PlanCompaction(ctx, setup.CompactOptions{
-		OlderThan: f.olderThan,
-		Progress:  func(r setup.CompactReport) { prog.step(compactionStep(r)) },
+		OlderThan:     f.olderThan,
+		IncludePurges: f.includePurges,
+		Progress:      func(r setup.CompactReport) { prog.step(compactionStep(r)) },
 	})
 	if err != nil {
 		return err
@@ -125,6 +129,10 @@ func compactionStep(r setup.CompactReport) string {
 func printCompactionPlan(w io.Writer, r setup.CompactReport, age time.Duration) {
 	fmt.Fprintf(w, "Bucket %q has %s older than %s, and %d newer.\n",
 		r.Bucket, plural(r.Markers, "delete marker"), setup.AgeFlag(age), r.NewerMarkers)
+	if r.KeptPurgeMarkers > 0 {
+		fmt.Fprintf(w, "It keeps %s, so that revoked keys stay revoked. To remove old ones too, add %s.\n",
+			plural(r.KeptPurgeMarkers, "purge marker"), setup.PurgesFlag)
+	}
 	if r.Markers == 0 {
 		return
 	}

@@ -25,9 +25,9 @@ func TestServersCompactAsOwner(t *testing.T) {
 
 		d.expect(cli.ExitOK, "create edge --max-bytes 1MB --storage memory --with none")
 		d.put("edge", "row", 10)
-		for i := range 3 {
+		for i, operation := range []string{"PURGE", "DEL", "DEL", "DEL"} {
 			m := nats.NewMsg(fmt.Sprint("$KV.edge.gone.", i))
-			m.Header.Set("KV-Operation", "DEL")
+			m.Header.Set("KV-Operation", operation)
 			testkit.Value(d.js.PublishMsg(testkit.Context(t), m))
 		}
 
@@ -52,9 +52,11 @@ func TestServersCompactAsOwner(t *testing.T) {
 		})
 		d.expect(cli.ExitUsage, "compact edge --older-than 4s", "--yes")
 		d.as("reader").expect(cli.ExitUnreachable, "compact edge --older-than 4s --yes", "--role owner")
-		d.expect(cli.ExitOK, "compact edge --older-than 4s --yes", "a mirror", "WatchAll", "Removed 3 delete markers")
+		d.expect(cli.ExitOK, "compact edge --older-than 4s --yes", "a mirror", "WatchAll", "frees no room",
+			"--keep-later", "keeps 1 purge marker", "--include-purges", "Removed 3 delete markers")
+		d.expect(cli.ExitOK, "compact edge --older-than 4s --yes --include-purges", "revoked key", "Removed 1 delete")
 
-		if got, want := d.info("KV_edge").State.NumSubjects, keys-3+1; got != want {
+		if got, want := d.info("KV_edge").State.NumSubjects, keys-4+1; got != want {
 			t.Errorf("the bucket has %d keys, want %d: the row, the fence and the record", got, want)
 		}
 	})

@@ -20,6 +20,9 @@ const (
 	// LeastMarkerAge is the lowest such age. Nodes rely on every marker staying that long.
 	LeastMarkerAge = trim.ShortLife
 
+	// PurgesFlag is the flag that sets CompactOptions.IncludePurges.
+	PurgesFlag = "--include-purges"
+
 	markersGuide = `"Delete markers" in docs/guides/buckets.md`
 )
 
@@ -27,6 +30,9 @@ const (
 type CompactOptions struct {
 	// OlderThan is the least age of a marker to remove, by the server's clock. It is at least LeastMarkerAge.
 	OlderThan time.Duration
+	// IncludePurges also removes the markers of purges. They stay by default, since a purge revokes a key or erases a
+	// secret, and must reach a node or a mirror however long that was away.
+	IncludePurges bool
 	// Progress, if set, is called from time to time with the counts so far.
 	Progress func(CompactReport)
 }
@@ -37,6 +43,8 @@ type CompactReport struct {
 	// Markers counts the delete markers that are old enough, and NewerMarkers the others.
 	Markers      uint64 `json:"markers"`
 	NewerMarkers uint64 `json:"newer_markers"`
+	// KeptPurgeMarkers counts the markers of purges that stay at any age. The counts above leave them out.
+	KeptPurgeMarkers uint64 `json:"kept_purge_markers"`
 	// Removed counts the old markers that are gone. That includes one whose key was written again just then.
 	Removed uint64 `json:"removed"`
 	// BytesBefore and BytesAfter are the bucket's size. They are equal until markers have been removed.
@@ -50,11 +58,11 @@ type CompactReport struct {
 type Compaction struct {
 	Report CompactReport
 
-	bucket   *Bucket
-	bound    *natskv.Bucket
-	log      trim.Log
-	planned  *jetstream.StreamInfo
-	progress func(CompactReport)
+	bucket  *Bucket
+	bound   *natskv.Bucket
+	log     trim.Log
+	planned *jetstream.StreamInfo
+	options CompactOptions
 	// cutoff is the server's time up to which a marker is old, in Unix nanoseconds.
 	cutoff int64
 	// upTo is the revision of the last old marker.
@@ -97,14 +105,14 @@ func (b *Bucket) PlanCompaction(ctx context.Context, o CompactOptions) (*Compact
 			Bucket:      b.name,
 			BytesBefore: info.State.Bytes,
 			BytesAfter:  info.State.Bytes,
-			Warnings:    compactionWarnings(b.name, &info.Config, o.OlderThan),
+			Warnings:    compactionWarnings(b.name, &info.Config, o),
 		},
-		bucket:   b,
-		bound:    bound,
-		log:      bound.Trimmer(),
-		planned:  info,
-		progress: o.Progress,
-		cutoff:   info.TimeStamp.Add(-o.OlderThan).UnixNano(),
+		bucket:  b,
+		bound:   bound,
+		log:     bound.Trimmer(),
+		planned: info,
+		options: o,
+		cutoff:  info.TimeStamp.Add(-o.OlderThan).UnixNano(),
 	}
 	if err := c.repeat(ctx, c.count); err != nil {
 		return nil, b.advised(fmt.Errorf("count the delete markers of %v: %w", b, err))
@@ -116,6 +124,7 @@ func (b *Bucket) PlanCompaction(ctx context.Context, o CompactOptions) (*Compact
 func (c *Compaction) count(ctx context.Context) error {
 	c.Report.Markers = 0
 	c.Report.NewerMarkers = 0
+	c.Report.KeptPurgeMarkers = 0
 	c.upTo = 0
 
 	for k, err := range c.bound.LastVersions(ctx, kv.AllKeys()) {
@@ -125,6 +134,9 @@ func (c *Compaction) count(ctx context.Context) error {
 		case k.Version.Seq() > c.planned.State.LastSeq:
 			return nil
 		case !isRemovableMarker(k):
+			continue
+		case c.keepsPurge(k):
+			c.Report.KeptPurgeMarkers++
 			continue
 		case isOld(k, c.cutoff):
 			c.Report.Markers++
@@ -141,9 +153,14 @@ func (c *Compaction) count(ctx context.Context) error {
 }
 
 func (c *Compaction) reportProgress() {
-	if c.progress != nil {
-		c.progress(c.Report)
+	if c.options.Progress != nil {
+		c.options.Progress(c.Report)
 	}
+}
+
+// keepsPurge reports whether k is the marker of a purge, and those stay.
+func (c *Compaction) keepsPurge(k kv.KeyVersion) bool {
+	return k.Op == kv.OpPurge && !c.options.IncludePurges
 }
 
 // isRemovableMarker reports whether k is the marker of a delete or a purge that a compaction may remove at some age.
@@ -224,16 +241,23 @@ func (c *Compaction) recheck(ctx context.Context) error {
 	return nil
 }
 
-// compactionWarnings returns what a bucket with these settings loses with the markers of an age.
-func compactionWarnings(name string, c *config, age time.Duration) []string {
-	behind := "for more than " + AgeFlag(age)
+// compactionWarnings returns what a bucket with these settings loses in a compaction, and what it does not gain.
+func compactionWarnings(name string, c *config, o CompactOptions) []string {
+	behind := "for more than " + AgeFlag(o.OlderThan)
 	warnings := []string{
 		"a mirror that has been cut off " + behind + " keeps the deleted rows, " +
 			"until `fold bucket check " + name + " --fix --yes` runs at its site",
 		"a plain watch, such as WatchAll of nats.go, that has been disconnected " + behind +
 			" keeps the deleted rows until it starts anew",
+		"this frees no room in mirrors at other sites, which fill up unless you compact or re-create each of them",
+		"restore-bucket --keep-later brings the deleted keys back from a backup that still has them, " +
+			"so take a new backup afterwards",
 	}
 
+	if o.IncludePurges {
+		warnings = append(warnings, "purge markers are removed too, so a node or a mirror that has been away "+behind+
+			" can keep a revoked key or an erased secret, even if a wait passes")
+	}
 	if c.MaxAge > 0 || c.AllowMsgTTL || discardsOld(c) {
 		warnings = append(warnings, "the bucket can evict rows, by a limit or because it allows TTLs, "+
 			"so a node that has been away "+behind+

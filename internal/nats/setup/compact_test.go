@@ -139,7 +139,7 @@ func TestCompactRemovesOnlyOldMarkers(t *testing.T) {
 				s.churn("gone", 30)
 				s.churn("back", 3)
 				s.write("back", 3, "")
-				s.write("purged", 2, "PURGE")
+				s.write("unwritten", 2, "DEL")
 				s.write("_fold.check", 1, "DEL")
 				time.Sleep(2 * time.Minute)
 				s.churn("recent", 4)
@@ -164,6 +164,26 @@ func TestCompactRemovesOnlyOldMarkers(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestCompactKeepsPurgeMarkersUnlessAsked(t *testing.T) {
+	inShop(t, nil, func(s shop) {
+		s.write("revoked", 3, "PURGE")
+		s.churn("gone", 5)
+		time.Sleep(2 * time.Minute)
+		s.write("recent", 1, "PURGE")
+
+		if r := s.compact(5); r.Markers != 5 || r.NewerMarkers != 0 || r.KeptPurgeMarkers != 4 {
+			s.Errorf("got %+v, want 5 old markers and 4 kept ones", r)
+		}
+		s.want("0 rows, 4 markers")
+
+		r, err := s.Compact(testkit.Context(s), CompactOptions{OlderThan: time.Minute, IncludePurges: true})
+		if err != nil || r.Removed != 3 || r.NewerMarkers != 1 || r.KeptPurgeMarkers != 0 {
+			s.Errorf("got %+v, %v; want 3 removed markers and a newer one", r, err)
+		}
+		s.want("0 rows, 1 markers")
+	})
 }
 
 func TestCompactKeepsRowsThatAreWrittenAfterTheListing(t *testing.T) {

@@ -105,7 +105,7 @@ func (c *Compaction) pass(ctx context.Context) error {
 		if k.Version.Seq() > c.upTo {
 			break
 		}
-		if !isRemovableMarker(k) || !isOld(k, c.cutoff) {
+		if !isRemovableMarker(k) || c.keepsPurge(k) || !isOld(k, c.cutoff) {
 			continue
 		}
 

@@ -38,8 +38,8 @@ var suggestedAges = [...]time.Duration{DefaultMarkerAge, 24 * time.Hour, time.Ho
 // census counts or estimates the messages in a part of a bucket.
 type census struct {
 	messages, markers float64
-	// older counts the markers that have each of suggestedAges.
-	older [len(suggestedAges)]float64
+	// deletes and purges divide the markers by their kind.
+	deletes, purges markerAges
 	// example is the revision of a marker, or 0.
 	example uint64
 }
@@ -52,10 +52,10 @@ func (c *census) count(k kv.KeyVersion, now time.Time) {
 
 	c.markers++
 	c.example = k.Version.Seq()
-	for i, age := range suggestedAges {
-		if isOld(k, now.Add(-age).UnixNano()) {
-			c.older[i]++
-		}
+	if k.Op == kv.OpPurge {
+		c.purges.count(k, now)
+	} else {
+		c.deletes.count(k, now)
 	}
 }
 
@@ -64,15 +64,38 @@ func (c *census) add(other census, times float64) {
 	c.messages += times * other.messages
 	c.markers += times * other.markers
 	c.example = max(c.example, other.example)
+	c.deletes.add(other.deletes, times)
+	c.purges.add(other.purges, times)
+}
+
+// markerAges counts markers by their age.
+type markerAges struct {
+	total float64
+	// older counts those that have each of suggestedAges.
+	older [len(suggestedAges)]float64
+}
+
+func (m *markerAges) count(k kv.KeyVersion, now time.Time) {
+	m.total++
+	for i, age := range suggestedAges {
+		if isOld(k, now.Add(-age).UnixNano()) {
+			m.older[i]++
+		}
+	}
+}
+
+// add adds a multiple of other to m.
+func (m *markerAges) add(other markerAges, times float64) {
+	m.total += times * other.total
 	for i, n := range other.older {
-		c.older[i] += times * n
+		m.older[i] += times * n
 	}
 }
 
 // suggestedAge returns the highest of suggestedAges that half of the markers have, or else the lowest.
-func (c *census) suggestedAge() time.Duration {
+func (m *markerAges) suggestedAge() time.Duration {
 	for i, age := range suggestedAges {
-		if c.older[i] >= c.markers/2 {
+		if m.older[i] >= m.total/2 {
 			return age
 		}
 	}
@@ -191,17 +214,21 @@ func (b *Bucket) markerFindings(ctx context.Context, bound *natskv.Bucket, info 
 		return nil
 	}
 
-	count := fmt.Sprint(markers)
+	about := ""
 	if !exact {
-		count = "about " + count
+		about = "about "
 	}
 
-	text := fmt.Sprintf("keeps delete markers for %s of its %d keys; deleted keys take about %s",
-		count, info.State.NumSubjects, size(taken.Bytes))
+	text := fmt.Sprintf("keeps delete markers for %s%d of its %d keys; deleted keys take about %s",
+		about, markers, info.State.NumSubjects, size(taken.Bytes))
 	if state.Limit != (trim.Size{}) {
 		text += fmt.Sprintf(", or %.0f%% of its limit", 100*trim.Bucket{Size: taken, Limit: state.Limit}.Used())
 	}
-	return []Finding{b.finding(Note, markersTopic, b.markersHint(ctx, info, found.suggestedAge()), "%s", text)}
+	if purges := min(uint64(found.purges.total), markers); purges > 0 {
+		text += fmt.Sprintf("; purges left %s%d of the markers, which a compaction keeps without %s",
+			about, purges, PurgesFlag)
+	}
+	return []Finding{b.finding(Note, markersTopic, b.markersHint(ctx, info, &found), "%s", text)}
 }
 
 // roomOf estimates what the deleted keys take of a bucket. If it keeps history, each also has the earlier values of an
@@ -237,8 +264,8 @@ func (b *Bucket) markerSize(ctx context.Context, revision uint64) uint64 {
 	return uint64(framing + len(m.Subject) + len(m.Hdrs) + len(m.Data))
 }
 
-// markersHint says how to be rid of the markers of an age. It names fold bucket compact only if that would run.
-func (b *Bucket) markersHint(ctx context.Context, info *jetstream.StreamInfo, age time.Duration) string {
+// markersHint says how to be rid of the more common kind of marker. It names fold bucket compact only if that would run.
+func (b *Bucket) markersHint(ctx context.Context, info *jetstream.StreamInfo, found *census) string {
 	err := b.checkObstacles(ctx, info)
 	if obstacle, ok := errors.AsType[*obstacleError](err); ok {
 		return obstacle.Error() + "; " + obstacle.Hint()
@@ -247,6 +274,12 @@ func (b *Bucket) markersHint(ctx context.Context, info *jetstream.StreamInfo, ag
 		return "see " + markersGuide
 	}
 
+	if found.purges.total > found.deletes.total {
+		return "whoever misses a purge can keep a revoked key; if no node, mirror or plain watch is away, run: " +
+			b.command("compact", "--older-than", AgeFlag(found.purges.suggestedAge()), PurgesFlag)
+	}
+
+	age := found.deletes.suggestedAge()
 	if age == DefaultMarkerAge {
 		return "run: " + b.command("compact")
 	}

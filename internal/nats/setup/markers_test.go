@@ -54,6 +54,26 @@ func TestCheckNotesMarkersBeforeTheBucketIsFull(t *testing.T) {
 	})
 }
 
+func TestCheckCountsPurgeMarkers(t *testing.T) {
+	inShop(t, func(c *config) { c.MaxMsgs = 200 }, func(s shop) {
+		want := func(command string) {
+			s.Helper()
+			const text = "purges left 60 of the markers, which a compaction keeps without --include-purges"
+			if f := s.markersNote(); !strings.Contains(f.Text, text) || !strings.HasSuffix(f.Hint, command) {
+				s.Errorf("got %q with the hint %q, want %q and %q", f.Text, f.Hint, text, command)
+			}
+		}
+
+		s.write("revoked", 60, "PURGE")
+		time.Sleep(2 * time.Minute)
+		want("compact shop --older-than 1m --include-purges")
+
+		s.churn("gone", 60)
+		time.Sleep(10 * time.Second)
+		want("compact shop --older-than 5s")
+	})
+}
+
 func TestRoomOfDeletedKeysIncludesTheirHistory(t *testing.T) {
 	// Each of 100 deleted keys has two values of 1,000 bytes, and a marker of 100.
 	got := roomOf(100, 100, &jetstream.StreamState{NumSubjects: 100, Msgs: 300, Bytes: 210_000})

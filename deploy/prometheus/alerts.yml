@@ -44,6 +44,10 @@ groups:
       - record: fold:problem
         expr: fold_store_free_bytes < 512 * 2^20 or fold_store_free_bytes < fold_store_capacity_bytes / 20
         labels: {problem: FoldDiskLow}
+      # This is for the board. The alert warns earlier, and once for the whole bucket.
+      - record: fold:problem
+        expr: fold_condition{condition="bucket_full"} == 1
+        labels: {problem: FoldBucketFilling}
       - record: fold:problem
         expr: fold_store_damaged == 1
         labels: {problem: FoldStoreDamaged}

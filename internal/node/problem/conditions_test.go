@@ -2,6 +2,8 @@ package problem
 
 import (
 	"errors"
+	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -63,6 +65,7 @@ func examples(now time.Time) map[string]example {
 		"set_aside":            {"", func(s *status) { s.SetAside, s.LastSetAsideAt = 1, now }},
 		"unmatched":            {"", func(s *status) { s.LastUnmatched, s.LastUnmatchedAt = "key", now }},
 		"disk_low":             {"", func(s *status) { s.Store.TotalBytes = 1 << 30 }},
+		"bucket_full":          {"", func(s *status) { s.BucketFull = true }},
 		"side_failing":         {"", func(s *status) { s.Side = []runtime.SideFailure{{Part: "permit", Error: "denied"}} }},
 		"not_in_fleet":         {"", func(s *status) { s.Fleet = &runtime.FleetStatus{Error: "denied"} }},
 		"export_old":           {"", func(s *status) { s.Export = &runtime.ExportStatus{AtRisk: true} }},
@@ -103,6 +106,32 @@ func TestEveryConditionAgainstEveryDuty(t *testing.T) {
 				t.Errorf("the fleet sees %q", names)
 			}
 		})
+	}
+}
+
+// An operator who gets an alert looks for its problem in fold status.
+func TestEveryAlertAboutANodeHasACondition(t *testing.T) {
+	rules, err := os.ReadFile("../../../deploy/prometheus/alerts.yml")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	hasCondition := map[string]bool{}
+	for _, m := range regexp.MustCompile(`- alert: (Fold\w+)`).FindAllStringSubmatch(string(rules), -1) {
+		hasCondition[m[1]] = false
+	}
+	delete(hasCondition, "FoldNodesMissing") // a node that is gone reports nothing
+
+	for _, c := range healthy().Conditions(time.Now()) {
+		if _, exists := hasCondition[c.Alert]; !exists && c.Alert != "" {
+			t.Errorf("condition %s names the alert %s, which alerts.yml lacks", c.Name, c.Alert)
+		}
+		hasCondition[c.Alert] = true
+	}
+	for alert, ok := range hasCondition {
+		if !ok {
+			t.Errorf("the alert %s has no row in runtime/conditions.go", alert)
+		}
 	}
 }
 

@@ -114,6 +114,9 @@ func (b *Bucket) checkCopy(
 		return []Finding{b.finding(Problem, "origin", b.copyAgain(c), text)}
 	}
 	all := append(parted, b.comparedWithOrigin(c, &theirs.Config, want)...)
+	if len(parted) == 0 {
+		all = append(all, b.checkStall(ctx, origin, ours, theirs)...)
+	}
 	if len(parted) == 0 && canHaveLeftovers(ours, theirs) && (hasLeftovers || mayHaveLeftovers(ours, theirs)) {
 		all = append(all, b.checkLeftovers(ctx, origin, want)...)
 	}

@@ -47,8 +47,8 @@ func (f filtered) VersionsAfter(ctx context.Context, revision uint64) iter.Seq2[
 	return f.VersionsIn(ctx, f.scope, revision)
 }
 
-// copiedKeys returns a scope that has all keys which a mirror copies. It ends each filter at its first wildcard.
-func copiedKeys(m *jetstream.StreamSource) kv.Scope {
+// filtersOf returns the subjects that a mirror copies. An empty one stands for all.
+func filtersOf(m *jetstream.StreamSource) []string {
 	filters := []string{m.FilterSubject}
 	if len(m.SubjectTransforms) > 0 {
 		filters = nil
@@ -56,8 +56,13 @@ func copiedKeys(m *jetstream.StreamSource) kv.Scope {
 	for _, t := range m.SubjectTransforms {
 		filters = append(filters, t.Source)
 	}
+	return filters
+}
+
+// copiedKeys returns a scope that has all keys which a mirror copies. It ends each filter at its first wildcard.
+func copiedKeys(m *jetstream.StreamSource) kv.Scope {
 	var prefixes []string
-	for _, filter := range filters {
+	for _, filter := range filtersOf(m) {
 		tokens := strings.SplitN(filter, ".", 3) // $KV, the bucket and the key
 		if len(tokens) < 3 || tokens[0] != "$KV" {
 			return kv.AllKeys()

@@ -23,7 +23,7 @@ const (
 	// relief is the share that is then freed beyond that, so that removals come in few rounds.
 	relief = 0.1
 	// A bucket with this much room loses no marker early, whatever share is in use.
-	ampleBytes, ampleMessages = 64 << 20, 500_000
+	AmpleBytes, AmpleMessages = 64 << 20, 500_000
 	// A bucket with less room than this is Full.
 	fullBytes, fullMessages = 4 << 10, 16
 	// markerBytes is about what the server stores for a marker beside its key.
@@ -80,7 +80,7 @@ func Excess(b Bucket, recent float64) float64 {
 	if b.Evicts {
 		most = nearlyFull
 	}
-	ample := b.shareOf(Size{ampleBytes, ampleMessages})
+	ample := b.shareOf(Size{AmpleBytes, AmpleMessages})
 	most = max(most, 1-ample)
 	if expected <= most {
 		return 0

@@ -40,7 +40,7 @@ func (p *Repairer) restore(ctx context.Context, q Request, info kv.LogInfo, r *R
 	candidates = slices.SortedStableFunc(slices.Values(candidates), func(a, b Manifest) int {
 		return cmp.Compare(a.Owed.Why&kv.AuditListing, b.Owed.Why&kv.AuditListing)
 	})
-	x := &restoreRun{p: p, q: q, info: info, r: r}
+	x := &restoreRun{p: p, q: q, info: info, r: r, began: q.Cursor}
 	if len(candidates) > 0 { // a newly published artifact may be past the last revision read earlier
 		if err := x.readLog(ctx); err != nil {
 			return Outcome{}, err
@@ -93,6 +93,7 @@ type restoreRun struct {
 	q            Request
 	info         kv.LogInfo
 	r            *Report
+	began        kv.Cursor      // q.Cursor before this run noted any eviction
 	auditReasons kv.AuditReason // from Request.Fits
 	doubt        uint64         // up to which the artifact being applied may lack updates
 	expiredOK    bool           // see peerSource

@@ -35,7 +35,7 @@ func (x *restoreRun) spareListed(ctx context.Context, fetched Manifest, remote s
 	}
 	left := newSpill(x.p.scratch())
 	d.spills = append(d.spills, left)
-	if err := d.sift(ctx, fetched, remote, keys, left); err != nil {
+	if err := x.sift(ctx, d, fetched, remote, keys, left); err != nil {
 		return err
 	}
 	x.r.Listed = keys.n
@@ -53,7 +53,9 @@ func (x *restoreRun) spareListed(ctx context.Context, fetched Manifest, remote s
 
 // sift copies into left the vanished keys that the bucket does not list with a value. Both sequences are in key order.
 // The flags of a key in left are the kv.Op of its last message, or 0.
-func (d *difference) sift(ctx context.Context, fetched Manifest, remote store.Getter, keys *sortedKeys, left *spill) error {
+func (x *restoreRun) sift(
+	ctx context.Context, d *difference, fetched Manifest, remote store.Getter, keys *sortedKeys, left *spill,
+) error {
 	rows, err := d.vanished.read()
 	if err != nil {
 		return err
@@ -87,6 +89,9 @@ func (d *difference) sift(ctx context.Context, fetched Manifest, remote store.Ge
 		local := protocol.KeyState{Present: true, Revision: rows.version.Seq()}
 		if protocol.RestoreKey(local, protocol.KeyState{}, false, listed) != protocol.RestoreDelete {
 			continue
+		}
+		if bucket.KeepsDoubtfulRow(last) && x.keepsDespite(fetched, store.NATSKey(dataKey(rows.key)), local.Revision) {
+			return &unusableError{why: whyLacksEvicted}
 		}
 		if err := left.add(rows.key, rows.version, byte(last)); err != nil {
 			return err

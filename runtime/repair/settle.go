@@ -25,6 +25,7 @@ func (p *Repairer) settle(ctx context.Context, q AuditRequest, out *AuditOutcome
 		return fmt.Errorf("list artifacts: %w", err)
 	}
 	x := &settleRun{restoreRun{p: p, q: Request{Cursor: q.Cursor, Known: q.Known, Fits: q.Fits, Tables: q.Tables}, r: r}, q, out}
+	x.began = q.Cursor
 	if x.info, err = p.log.Info(ctx); err != nil {
 		return fmt.Errorf("read the bucket's settings: %w", err)
 	}
@@ -95,10 +96,15 @@ func (x *settleRun) merge(ctx context.Context, fetched Manifest, remote store.Sn
 	defer func() { _ = local.Close() }()
 	doubt, out := fetched.Owed.Add(x.auditReasons, fetched.Cursor.Revision()), x.p.chunks(x.r)
 	x.beginComparing(ctx, local, remote)
+	lacksEvicted := false
 	err = eachPair(ctx, x.p.scope, local, remote, &x.p.at, func(l, a *side, order int) error {
 		seen := protocol.SettleSeen{Local: l.state(order <= 0), Artifact: a.state(order >= 0), Cursor: fetched.Cursor.Revision(), Doubt: missedUpTo(doubt)}
 		if order > 0 {
 			l = a
+		}
+		if order < 0 && x.keepsDespite(fetched, store.NATSKey(l.it.Key()), seen.Local.Revision) {
+			lacksEvicted = true
+			return nil
 		}
 		changes, err := x.key(seen, l.it.Key(), local, remote)
 		if err != nil {
@@ -110,6 +116,10 @@ func (x *settleRun) merge(ctx context.Context, fetched Manifest, remote store.Sn
 		return err
 	}
 	x.r.Artifact = fetched.ID
+	if lacksEvicted {
+		x.r.decide("artifact", "incomplete", "artifact", fetched.ID, "why", whyLacksEvicted)
+		return nil
+	}
 	if missedUpTo(doubt) == 0 && x.allowed(fetched) { // the fold may have forgotten deletes meanwhile
 		x.out.Settled, x.out.Inherited = fetched.Cursor.Revision(), doubt.Why
 	}

@@ -152,7 +152,7 @@ Without such flags, --fix changes only side buckets and mirrors.`,
 	c.Flags().BoolVar(&f.fix, "fix", false, "fix what can be fixed")
 	c.Flags().BoolVar(&f.acceptRoster, "accept-roster", false, "with --fix, declare that no node is cut off after an interrupted move of the roster")
 	c.Flags().BoolVarP(&f.yes, "yes", "y", false,
-		"let --fix apply a --max-age, --history or --discard that deletes values, "+
+		"let --fix apply a --max-age, --history or --discard that deletes values, end a bucket's eviction, "+
 			"delete a mirror's rows that its origin lacks, or edit a bucket on a single nats-server before 2.14.6")
 	c.Flags().StringSliceVar(&f.features, "with", nil, "comma-separated `features` whose side buckets must exist: "+strings.Join(setup.Features(), ","))
 	return c

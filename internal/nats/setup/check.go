@@ -20,7 +20,8 @@ type Wanted struct {
 	Settings Settings
 	// Kinds are the side buckets that must exist. Others are checked if they do.
 	Kinds []side.Kind
-	// MayEvict lets Fix change a setting so that the server removes values, or gives the bucket a new creation time.
+	// MayEvict lets Fix change a setting so that the server removes values, stops evicting, or gives the bucket a new
+	// creation time.
 	MayEvict bool
 	// AcceptRoster lets Fix declare the roster complete after a move that was interrupted.
 	AcceptRoster bool

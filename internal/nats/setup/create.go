@@ -67,6 +67,9 @@ func (b *Bucket) Create(ctx context.Context, want Wanted, mirror *jetstream.Stre
 	case err != nil:
 		return nil, err
 	}
+	if p.isNew && p.data.AllowMsgTTL {
+		r.add(b.finding(Note, "ttls", ttlsHint, ttlsText))
+	}
 	r.recordCreation(created, want.Kinds)
 	return r, nil
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
@@ -31,7 +32,13 @@ func (b *Bucket) wantedFindings(info *jetstream.StreamInfo, want Wanted) (all []
 			f.Hint = "its server is in no cluster; each replica needs a server of its own in one cluster"
 		case evicts(name, have, to) && info.State.Msgs > 0 && !want.MayEvict:
 			f.Hint = "the server will delete values for that; if you agree, run: " + b.fixCommand(s.flag(to), "--yes")
+		case hidesEvictions(name, info, to) && !want.MayEvict:
+			f.Hint = b.beforeEvictionEnds(have, s.flag(to))
 		default:
+			f.doneHint = evictionAdvice(name, info, to)
+			if f.doneHint == afterRaisedAge {
+				f.Hint = afterRaisedAge + "; to raise it, " + f.Hint
+			}
 			f.mend = b.changing(have, map[string]any{name: value})
 			f.done = saying("changed %v from %s to %s", b, s.flag(have), s.flag(to))
 		}
@@ -204,7 +211,8 @@ func (b *Bucket) warnOfCreateKeyValue(findings []Finding, c *config) {
 	}
 	for i := range findings {
 		if f := &findings[i]; b.editsData(*f) {
-			f.Hint, f.doneHint = beforeChange+f.Hint, afterChange
+			f.Hint = beforeChange + f.Hint
+			f.doneHint = strings.TrimSuffix(afterChange+"; "+f.doneHint, "; ")
 		}
 	}
 }

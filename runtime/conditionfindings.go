@@ -135,8 +135,16 @@ func findMassChange(s *inspection) {
 const (
 	hintUndoInMemory = "to undo it, write the rows again from their source, as with fold apply; " +
 		"this node is in memory, so only its program can revert them, with the table's Revert"
-	hintEvictedInMemory = "a node in memory can't get the rows that the bucket has evicted; write them again, " +
-		"or declare their table with on_age_out: ON_AGE_OUT_DROP if they are meant to expire"
+	hintEvictedInMemory = "a node in memory can't get the rows that the bucket has evicted; " + hintDropExpired +
+		"; otherwise write them again"
+)
+
+// An overwrite looks like an eviction in a bucket that allows TTLs, so there may be no node without the problem.
+const (
+	hintDropExpired = "if rows should go when they expire, or none ever does, give every table " +
+		"on_age_out: ON_AGE_OUT_DROP"
+	hintEvicted = hintDropExpired + "; to keep evicted rows, give all nodes fold.Artifacts, or replace this node's " +
+		"store with an export; both need a node without this problem"
 )
 
 func (s *inspection) massChangeHint(c *MassChange) string {
@@ -312,12 +320,12 @@ func findUnconfirmed(s *inspection) {
 func findAuditPending(s *inspection) {
 	switch {
 	case s.Unconfirmed > 0: // that condition says more
+	case s.RoutineAudit:
 	case s.Store.InMemory && (s.Unproven || s.Owed == kv.AuditListing.String()):
 		s.add(hintEvictedInMemory, "%s", condition.Audit(s.Owed))
 	case s.Unproven || s.Owed == kv.AuditListing.String():
-		s.add("if the bucket has evicted values, only a restore from an artifact clears this: export a node without this problem, "+
-			"and replace this node's store with the export", "%s", condition.Audit(s.Owed))
-	case s.Owed != "" && !s.RoutineAudit:
+		s.add(hintEvicted, "%s", condition.Audit(s.Owed))
+	case s.Owed != "":
 		s.add("an audit against the bucket normally clears this within about ten minutes; "+
 			"if the bucket was purged by mistake, export this fold now: the audit may remove the purged rows", "%s", condition.Audit(s.Owed))
 	}

@@ -234,6 +234,23 @@ func (f *Follower) awaitArtifacts() {
 // auditOverdue is how long after its due time an audit may still be pending.
 const auditOverdue = time.Hour
 
+// neverOverdue replaces auditOverdue for an audit that stays pending, although it has done all that the tables need.
+const neverOverdue = 100 * 365 * 24 * time.Hour
+
+// unaffectedByTTLs reports whether the log evicts only by TTLs, and the only tables that keep evicted rows are those of
+// sessions. A session's row does not outlive its value, so none can be missing, and each audit removes the stale ones.
+// The audit stays pending for the sake of a table that may be added later.
+func (f *Follower) unaffectedByTTLs() bool {
+	onlySessions := f.cfg.Owned != nil && !f.cfg.Tables.Mirror
+	if !onlySessions {
+		return false
+	}
+
+	info := f.log.latest.Load().info
+	unread := info.Created.IsZero()
+	return unread || info.Retention.EvictsInside && info.Retention.MaxAge == 0 && !info.Retention.EvictsByLimit
+}
+
 // routineUntil returns the time until which the pending audit of s counts as routine. It is zero if there is no such audit.
 func (f *Follower) routineUntil(s *Status) time.Time {
 	why := s.PendingAudit.Why
@@ -248,7 +265,15 @@ func (f *Follower) routineUntil(s *Status) time.Time {
 		s.pendingSince = time.Now()
 	}
 	every := f.auditEvery()
-	if why&kv.AuditListing != 0 || s.Unproven || every < 0 || f.log.purgeSeen.Load() || f.audits.failures > 1 {
+	if every < 0 || f.audits.failures > 1 {
+		return time.Time{}
+	}
+
+	needsArtifact := why&kv.AuditListing != 0 || s.Unproven
+	if needsArtifact && f.unaffectedByTTLs() {
+		return s.pendingSince.Add(neverOverdue)
+	}
+	if needsArtifact || f.log.purgeSeen.Load() {
 		return time.Time{}
 	}
 	since := s.pendingSince

@@ -99,7 +99,8 @@ type restoreRun struct {
 	expiredOK    bool           // see peerSource
 	// These describe the open artifact. files is nil unless it is a store.
 	files     store.Store
-	adoptable bool // from Request.Fits
+	adoptable bool   // from Request.Fits
+	oldestRow uint64 // see findOldestRow
 }
 
 // from restores from one artifact, or returns an *unusableError.
@@ -155,6 +156,9 @@ func (x *restoreRun) withArtifact(ctx context.Context, m Manifest, use func(fetc
 	}
 	if err := x.fits(fetched, remote); err != nil {
 		return err
+	}
+	if err := x.findOldestRow(ctx, fetched, remote); err != nil {
+		return artifactError(err)
 	}
 	return use(fetched, remote)
 }

@@ -51,7 +51,7 @@ func TestServersReadCompactedRevisionsFromTheLeader(t *testing.T) {
 			return onFollowers, deleted
 		}
 		wantAnyReplica := func(name string, req kv.OpenRequest) {
-			// A slow answer also causes a second consumer. Insisting on the leader causes two for each watch.
+			// A slow answer also causes a second consumer. Insisting on the leader causes three for each watch.
 			if _, deleted := open(req); deleted > opens/2 {
 				t.Errorf("%s: %d watches deleted %d consumers, want them to accept the first", name, opens, deleted)
 			}

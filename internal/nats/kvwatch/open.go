@@ -90,7 +90,8 @@ func (src *Source) openOnce(ctx context.Context, req kv.OpenRequest, kind Kind) 
 		return nil, err
 	}
 	place := src.placementAfter(ctx, req.After.Revision(), before)
-	keyWalks := time.Duration(place.tries) * jsclient.KeyWalk(before.State.NumSubjects)
+	defer place.deletes.Wait()
+	keyWalks := time.Duration(place.rounds) * jsclient.KeyWalk(before.State.NumSubjects)
 	ctx, cancel = context.WithTimeout(caller, src.stream.Timeout-time.Since(asked)+keyWalks)
 	defer cancel()
 	w := src.newWatch(req, before)

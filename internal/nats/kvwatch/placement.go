@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -26,31 +27,36 @@ import (
 // A cluster places each consumer on a random replica, so the watch creates consumers until one is on the leader.
 
 const (
-	// quickPlacements is how many consumers are created without a pause, for each replica.
-	quickPlacements = 4
+	// quickRounds is how many rounds of consumers are created without a pause.
+	quickRounds = 6
 	// The pauses before the later ones start at placementPauseFirst, and double up to placementPauseLast.
 	placementPauseFirst = 10 * time.Millisecond
 	placementPauseLast  = time.Second
 )
+
+// errMisplaced means that the cluster has placed each new consumer on a follower.
+var errMisplaced = errors.New("a compacted bucket needs a consumer on its stream leader, and none was placed there")
 
 // errLeaderMoved means that a consumer that needs the stream leader was created on an earlier one.
 var errLeaderMoved = errors.New("the stream leader changed while the watch opened")
 
 // placement says where a watch's consumer may be.
 type placement struct {
-	// tries is how many consumers the watch should have time to create.
-	tries int
+	// rounds is how many rounds of consumers the watch should have time to create.
+	rounds int
+	// deletes has the deletions of the consumers that were not chosen.
+	deletes sync.WaitGroup
 	// needsLeader waits for the bucket's record, if that decides.
 	needsLeader func() bool
 }
 
 // placementAfter returns the placement of a consumer that reads the revisions after a cursor. info must list the
 // reserved keys. It sends a request only if there is a record that may or may not lie after the cursor.
-func (src *Source) placementAfter(ctx context.Context, cursor uint64, info *jetstream.StreamInfo) placement {
+func (src *Source) placementAfter(ctx context.Context, cursor uint64, info *jetstream.StreamInfo) *placement {
 	subject := src.stream.Prefix + trim.RecordKey
 	replicated := info.Config.Replicas > 1 && jsapi.Clustered(info)
 	if !replicated || info.State.Subjects[subject] == 0 || cursor >= info.State.LastSeq {
-		return placement{tries: 1, needsLeader: func() bool { return false }}
+		return &placement{rounds: 1, needsLeader: func() bool { return false }}
 	}
 
 	needsLeader := sync.OnceValue(func() bool {
@@ -63,50 +69,74 @@ func (src *Source) placementAfter(ctx context.Context, cursor uint64, info *jets
 	})
 	go needsLeader() // overlaps the creation of the first consumer
 
-	return placement{tries: quickPlacements * info.Config.Replicas, needsLeader: needsLeader}
+	return &placement{rounds: quickRounds, needsLeader: needsLeader}
 }
 
 // allows reports whether the watch may read from a consumer.
-func (p placement) allows(consumer jsclient.ConsumerState, info *jetstream.StreamInfo) bool {
+func (p *placement) allows(consumer jsclient.ConsumerState, info *jetstream.StreamInfo) bool {
 	return consumer.IsOnLeader(info) || !p.needsLeader()
 }
 
-// createConsumer creates consumers until p allows one, and deletes the others.
+// createConsumer creates consumers until p allows one, and begins to delete the others. Later rounds create several at
+// once, so that the unluckiest node of a fleet needs only a few more round trips.
 func (src *Source) createConsumer(
-	ctx context.Context, info *jetstream.StreamInfo, config jsclient.ConsumerConfig, p placement,
+	ctx context.Context, info *jetstream.StreamInfo, config jsclient.ConsumerConfig, p *placement,
 ) (jsclient.ConsumerState, error) {
-	var deletes sync.WaitGroup
-	defer deletes.Wait()
+	state, err := src.createSome(ctx, info, config, p, 1)
 
-	state, err := src.stream.API.CreateConsumer(ctx, info, config)
-	if err != nil {
-		return state, err
-	}
-
-	for misses := 1; !p.allows(state, info); misses++ {
-		misplaced := state.Name
-		deletes.Go(func() { src.deleteConsumer(ctx, misplaced) })
-
-		if info, err = src.prepareRetry(ctx, info, misses); err == nil {
-			state, err = src.stream.API.CreateConsumer(ctx, info, config)
+	for round := 1; errors.Is(err, errMisplaced); round++ {
+		if info, err = src.prepareRound(ctx, info, round); err != nil {
+			return state, fmt.Errorf("%w after %d attempts: %w", errMisplaced, round, err)
 		}
-		if jsclient.Code(err) == jsclient.CodeConsumerLimit { // the misplaced one may have held the last place
-			deletes.Wait()
-			state, err = src.stream.API.CreateConsumer(ctx, info, config)
-		}
-		if err != nil {
-			return state, fmt.Errorf("a compacted bucket is read from its stream leader, attempt %d: %w", misses+1, err)
+
+		state, err = src.createSome(ctx, info, config, p, min(2*round, info.Config.Replicas+1))
+		if jsclient.Code(err) == jsclient.CodeConsumerLimit { // misplaced ones may have held the last places
+			p.deletes.Wait()
+			state, err = src.createSome(ctx, info, config, p, 1)
 		}
 	}
-	return state, nil
+	return state, err
 }
 
-// prepareRetry returns the stream info for the next consumer. After many misses it pauses and reads the info again,
+// createSome creates n consumers, returns one that p allows, and begins to delete the others. It returns errMisplaced
+// if there are only others.
+func (src *Source) createSome(
+	ctx context.Context, info *jetstream.StreamInfo, config jsclient.ConsumerConfig, p *placement, n int,
+) (chosen jsclient.ConsumerState, err error) {
+	states := make([]jsclient.ConsumerState, n)
+	errs := make([]error, n)
+
+	var creates sync.WaitGroup
+	for i := range n {
+		creates.Go(func() { states[i], errs[i] = src.stream.API.CreateConsumer(ctx, info, config) })
+	}
+	creates.Wait()
+
+	for i, state := range states {
+		switch {
+		case errs[i] != nil:
+		case chosen.Name == "" && p.allows(state, info):
+			chosen = state
+		default:
+			p.deletes.Go(func() { src.deleteConsumer(ctx, state.Name) })
+		}
+	}
+
+	switch {
+	case chosen.Name != "":
+		return chosen, nil
+	case slices.Contains(errs, nil):
+		return chosen, errMisplaced
+	}
+	return chosen, errs[0]
+}
+
+// prepareRound returns the stream info for the next consumers. After many misses it pauses and reads the info again,
 // since the leader may be gone.
-func (src *Source) prepareRetry(
-	ctx context.Context, info *jetstream.StreamInfo, misses int,
+func (src *Source) prepareRound(
+	ctx context.Context, info *jetstream.StreamInfo, round int,
 ) (*jetstream.StreamInfo, error) {
-	pauses := misses - quickPlacements*info.Config.Replicas
+	pauses := round - quickRounds
 	if pauses < 0 {
 		return info, ctx.Err()
 	}

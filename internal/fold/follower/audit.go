@@ -248,7 +248,8 @@ func (f *Follower) unaffectedByTTLs() bool {
 
 	info := f.log.latest.Load().info
 	unread := info.Created.IsZero()
-	return unread || info.Retention.EvictsInside && info.Retention.MaxAge == 0 && !info.Retention.EvictsByLimit
+	onlyTTLs := info.Retention.EvictsInside && info.Retention.MaxAge == 0 && !info.Retention.EvictsByLimit
+	return unread || onlyTTLs
 }
 
 // routineUntil returns the time until which the pending audit of s counts as routine. It is zero if there is no such audit.

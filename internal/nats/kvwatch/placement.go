@@ -106,9 +106,17 @@ func (src *Source) createSome(
 	states := make([]jsclient.ConsumerState, n)
 	errs := make([]error, n)
 
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
 	var creates sync.WaitGroup
 	for i := range n {
-		creates.Go(func() { states[i], errs[i] = src.stream.API.CreateConsumer(ctx, info, config) })
+		creates.Go(func() {
+			states[i], errs[i] = src.stream.API.CreateConsumer(ctx, info, config)
+			if errs[i] == nil && p.allows(states[i], info) {
+				cancel() // another may be waiting for a server that is down
+			}
+		})
 	}
 	creates.Wait()
 

@@ -13,7 +13,8 @@ const (
 		"lack evicted writes and still be accepted; use `fold export DIR --publish URL --key KEY`"
 
 	ttlsText    = "allows TTLs, so a node that starts after an overwrite or a delete reports that rows may be missing"
-	dropExpired = "give every table without an owner on_age_out: ON_AGE_OUT_DROP, which removes only expired rows"
+	dropExpired = "in the proto file, give each table that is not for sessions " +
+		"on_age_out: ON_AGE_OUT_DROP, which removes only expired rows"
 	ttlsHint    = dropExpired + "; or, to keep those, run nodes with fold.Artifacts from before the first write"
 )
 

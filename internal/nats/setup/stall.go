@@ -84,30 +84,3 @@ func (b *Bucket) stallFinding(info *jetstream.StreamInfo) Finding {
 	return b.finding(Problem, stallTopic, hint,
 		"has stopped copying its origin at revision %d, so its nodes serve stale rows", info.State.LastSeq)
 }
-
-// stallWatch is one node's check for a stall. It sends no request while the mirror moves or is at its origin's head.
-type stallWatch struct {
-	revision uint64 // of the mirror, at the last look
-	stalled  bool
-}
-
-// findings returns the finding of a stalled mirror. If the origin can't be read, that is the previous result.
-func (w *stallWatch) findings(ctx context.Context, b, origin *Bucket, ours, theirs *jetstream.StreamInfo) []Finding {
-	if ours.State.LastSeq != w.revision {
-		*w = stallWatch{revision: ours.State.LastSeq}
-		return nil
-	}
-
-	stalled, err := origin.hasUncopied(ctx, ours, theirs)
-	if stalled && !w.stalled {
-		stalled, err = b.staysAt(ctx, w.revision)
-	}
-	if err == nil {
-		w.stalled = stalled
-	}
-
-	if !w.stalled {
-		return nil
-	}
-	return []Finding{b.stallFinding(ours)}
-}

@@ -35,8 +35,8 @@ func (s shop) awaitRevision(want uint64) {
 	})
 }
 
-// wantStall checks what fold bucket check and a node's watch say of a mirror.
-func (s shop) wantStall(w *stallWatch, want bool) {
+// wantStall checks what fold bucket check says of a mirror.
+func (s shop) wantStall(want bool) {
 	s.Helper()
 	ctx := testkit.Context(s)
 
@@ -45,27 +45,17 @@ func (s shop) wantStall(w *stallWatch, want bool) {
 	if got != want || r.Has(Unchecked) {
 		s.Errorf("the check finds %+v, want a stall: %v", r.Findings, want)
 	}
-
-	ours := testkit.Value(s.info(ctx))
-	origin, theirs, err := s.origin(ctx, ours.Config.Mirror)
-	testkit.Must(s, err)
-
-	w.findings(ctx, s.Bucket, origin, ours, theirs) // the first look notes the revision
-	if found := w.findings(ctx, s.Bucket, origin, ours, theirs); (len(found) > 0) != want {
-		s.Errorf("a node finds %+v, want a stall: %v", found, want)
-	}
 }
 
 func TestStallOutlastsARaisedLimit(t *testing.T) {
 	inShop(t, nil, func(s shop) {
-		var w stallWatch
 		site := s.newSite("")
 		s.write("row", 4, "")
 		site.awaitRevision(3)
-		site.wantStall(&w, true)
+		site.wantStall(true)
 
 		site.edit(map[string]any{"max_msgs": -1})
-		site.wantStall(&w, true)
+		site.wantStall(true)
 
 		// The server stores this in place of the write that it has refused.
 		s.write("next", 1, "")
@@ -79,16 +69,15 @@ func TestStallOutlastsARaisedLimit(t *testing.T) {
 
 func TestStallIgnoresWhatAFilterLeavesOut(t *testing.T) {
 	inShop(t, nil, func(s shop) {
-		var w stallWatch
 		site := s.newSite("$KV.shop.row.>")
 		s.write("row", 3, "")
 		site.awaitRevision(3)
 		s.write("other", 2, "")
-		site.wantStall(&w, false)
+		site.wantStall(false)
 
 		s.write("row.more", 1, "")
 		time.Sleep(time.Minute)
-		site.wantStall(&w, true)
+		site.wantStall(true)
 	})
 }
 
@@ -100,11 +89,10 @@ func TestServersEndAStallWithARestart(t *testing.T) {
 		nc := testkit.Value(natstest.Connect(server.URL(), nats.MaxReconnects(-1)))
 		s := newShop(t, nc, func(c *config) { c.Storage = jetstream.FileStorage })
 
-		var w stallWatch
 		site := s.newSite("")
 		s.write("row", 4, "")
 		site.awaitRevision(3)
-		site.wantStall(&w, true)
+		site.wantStall(true)
 
 		site.edit(map[string]any{"max_msgs": -1})
 		server.Kill()
@@ -112,6 +100,6 @@ func TestServersEndAStallWithARestart(t *testing.T) {
 
 		site.awaitRevision(4)
 		site.want("4 rows, 0 markers")
-		site.wantStall(&w, false)
+		site.wantStall(false)
 	})
 }

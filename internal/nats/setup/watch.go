@@ -39,7 +39,6 @@ type mirrorWatch struct {
 	tracker   *parting.Tracker
 	counted   bool // the nodes of the site
 	leftovers leftoverWatch
-	stall     stallWatch
 }
 
 func (w *mirrorWatch) compare(ctx context.Context) (task.Next, error) {
@@ -57,7 +56,6 @@ func (w *mirrorWatch) compare(ctx context.Context) (task.Next, error) {
 	}
 	if !w.counted { // the nodes of a site start together
 		w.counted = true
-		w.stall.revision = info.State.LastSeq
 		return task.After(jitter.Below(w.tasks.Stretch(task.Pace{Share: failingShare}))), nil
 	}
 	origin, theirs, err := b.origin(ctx, info.Config.Mirror)
@@ -72,7 +70,6 @@ func (w *mirrorWatch) compare(ctx context.Context) (task.Next, error) {
 	if s := w.tracker.State(); s != nil && s.Parted != "" { // its rows are no leftovers
 		return task.Next{}, firstProblem(findings)
 	}
-	findings = append(findings, w.stall.findings(ctx, b, origin, info, theirs)...)
 	return task.Next{}, firstProblem(append(findings, w.leftovers.findings(ctx, b, origin, info, theirs)...))
 }
 

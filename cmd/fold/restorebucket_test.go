@@ -59,7 +59,6 @@ func TestRestoreWarnsOfALaterCompaction(t *testing.T) {
 		lose(key)
 	}
 
-	deleteAndCompact("route.t.a")
 	w.put(t, "d")
 	backup := t.TempDir()
 	testkit.Must(t, w.node(t, backup).Close())
@@ -87,7 +86,5 @@ func TestRestoreWarnsOfALaterCompaction(t *testing.T) {
 	w.replace(t)
 	w.put(t, "c")
 	deleteAndCompact("route.t.c")
-	testkit.Eventually(t, "the warning", func() bool { // a slow reply makes the compaction look older
-		return strings.Contains(w.expect(t, 0, "restore-bucket", backup, "--keep-later", "--dry-run"), warning)
-	})
+	check(true, 0, "--keep-later", "--dry-run")
 }

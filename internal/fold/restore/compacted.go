@@ -16,12 +16,14 @@ func (c *Comparison) CompactedLater(ctx context.Context, b kv.Bucket) (bool, err
 		return false, nil
 	}
 
-	info, err := b.Info(ctx)
-	if err != nil {
-		return false, err
-	}
 	state, err := log.LocalState(ctx)
 	if err != nil || state.Early.UpTo == 0 {
+		return false, err
+	}
+
+	// The clock is read after the record's age, so that a slow reply can only make the compaction look later.
+	info, err := b.Info(ctx)
+	if err != nil {
 		return false, err
 	}
 

@@ -64,6 +64,7 @@ func TestServersReadCompactedRevisionsFromTheLeader(t *testing.T) {
 
 		for name, req := range map[string]kv.OpenRequest{
 			"load":                 {Scope: kv.AllKeys()},
+			"scoped load":          {Scope: testkit.Value(kv.Prefixes("k."))},
 			"resume at the record": {Scope: kv.AllKeys(), After: kv.CursorAt(2)},
 		} {
 			if onFollowers, _ := open(req); onFollowers != 0 {
@@ -71,10 +72,13 @@ func TestServersReadCompactedRevisionsFromTheLeader(t *testing.T) {
 			}
 		}
 
-		testkit.Eventually(t, "no consumer is left", func() bool {
-			info, err := stream.Info(ctx)
-			return err == nil && info.State.Consumers == 0
-		})
+		awaitNoConsumer := func(s jetstream.Stream) {
+			testkit.Eventually(t, "no consumer is left", func() bool {
+				info, err := s.Info(ctx)
+				return err == nil && info.State.Consumers == 0
+			})
+		}
+		awaitNoConsumer(stream)
 
 		// A misplaced consumer must not keep its successor from the last place.
 		config := stream.CachedInfo().Config
@@ -88,9 +92,15 @@ func TestServersReadCompactedRevisionsFromTheLeader(t *testing.T) {
 		testkit.Must(t, err)
 		testkit.Must(t, tight.Trimmer().Record(ctx, trim.Record{UpTo: 1}))
 
-		w, err := tight.Open(ctx, kv.OpenRequest{Scope: kv.AllKeys()})
+		tightStream, err := r.js.Stream(ctx, config.Name)
 		testkit.Must(t, err)
-		testkit.Must(t, w.Close(ctx))
+
+		for range 5 { // the first consumer may be on the leader by chance
+			w, err := tight.Open(ctx, kv.OpenRequest{Scope: kv.AllKeys()})
+			testkit.Must(t, err)
+			testkit.Must(t, w.Close(ctx))
+			awaitNoConsumer(tightStream)
+		}
 	})
 }
 

@@ -22,6 +22,8 @@ const (
 	aheadMessages = 4096
 	// aheadStatuses is further room for status messages. What does not fit is dropped, which the count of deliveries shows.
 	aheadStatuses = 64
+	// minPullBytes keeps the end of a quota from taking many requests, since the server also counts headers.
+	minPullBytes = 64 << 10
 
 	requestExpires = 30 * time.Second
 	heartbeat      = 2 * time.Second
@@ -71,12 +73,16 @@ type inflow struct {
 	mu    sync.Mutex
 	acks  jsapi.AckParser
 	bytes int // of the payloads in the queue
+
+	// Requests pause once the total bytes of all payloads reach the quota.
+	total, quota int64
 }
 
-func (l *Log) newInflow(consumer string, maxRequestBytes int) (_ *inflow, err error) {
+func (l *Log) newInflow(consumer string, maxRequestBytes int, quota int64) (_ *inflow, err error) {
 	c := pullbudget.Config{Subject: l.api("CONSUMER.MSG.NEXT", consumer), Inbox: l.nc.NewInbox(), Expires: requestExpires, Heartbeat: heartbeat}
 	c.MaxRequestBytes = maxRequestBytes
 	f := &inflow{consumer: consumer, puller: pullbudget.New(l.nc, c), in: make(chan *nats.Msg, aheadMessages+aheadStatuses)}
+	f.quota = quota
 	f.allowed, f.unwatch = natsperm.Watch(context.Background(), l.nc, c.Subject, c.Inbox+".*")
 	if f.sub, err = l.nc.Subscribe(c.Inbox+".*", f.arrived); err != nil {
 		f.close()
@@ -101,6 +107,7 @@ func (f *inflow) arrived(m *nats.Msg) {
 	select {
 	case f.in <- m:
 		f.bytes += len(m.Data)
+		f.total += int64(len(m.Data))
 	default:
 	}
 }
@@ -113,9 +120,22 @@ func (f *inflow) took(bytes int) {
 	f.pullLocked()
 }
 
+// extend doubles the quota if the reader has used it up.
+func (f *inflow) extend() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	if f.total >= f.quota && f.bytes == 0 {
+		f.quota = 2 * f.total
+		f.pullLocked()
+	}
+}
+
 func (f *inflow) pullLocked() {
-	if len(f.in) <= aheadMessages/2 && f.bytes <= aheadBytes/2 {
-		_ = f.puller.Pull(aheadMessages/2, aheadBytes/2) // fails only with the connection, which the reader watches
+	bytes := int(min(f.quota-f.total, aheadBytes/2))
+	if bytes > 0 && len(f.in) <= aheadMessages/2 && f.bytes <= aheadBytes/2 {
+		bytes = max(bytes, minPullBytes)
+		_ = f.puller.Pull(aheadMessages/2, bytes) // fails only with the connection, which the reader watches
 	}
 }
 

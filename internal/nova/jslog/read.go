@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -23,6 +24,8 @@ type Frames struct {
 	l    *Log
 	next uint64 // lowest possible log sequence of the next frame
 	last Mark   // of the frame that the reader's position rests on; zero for none
+
+	expected int64 // see FramesFor
 
 	status   chan nats.Status
 	quiet    *time.Timer
@@ -46,7 +49,13 @@ var errNoHeartbeat = errors.New("missed consumer heartbeats")
 
 // Frames returns an iterator that starts at a log sequence. The caller must close it.
 func (l *Log) Frames(ctx context.Context, seq uint64) (*Frames, error) {
-	f := &Frames{l: l, next: max(seq, 1), quiet: time.NewTimer(time.Hour)}
+	return l.FramesFor(ctx, seq, math.MaxInt64)
+}
+
+// FramesFor is Frames for a caller that expects to need only so many bytes of payload, a positive number. The iterator
+// reads beyond them only when Next runs out of frames.
+func (l *Log) FramesFor(ctx context.Context, seq uint64, bytes int64) (*Frames, error) {
+	f := &Frames{l: l, next: max(seq, 1), expected: bytes, quiet: time.NewTimer(time.Hour)}
 	f.status = l.nc.StatusChanged(nats.CONNECTED, nats.CLOSED)
 	if err := f.begin(ctx); err != nil {
 		f.Close()
@@ -84,6 +93,7 @@ func (f *Frames) Next(ctx context.Context) (Stored, error) {
 		if err != nil || ok {
 			return s, err
 		}
+		f.extend()
 		f.quiet.Reset(maxQuiet)
 		select {
 		case m := <-f.in:
@@ -222,7 +232,7 @@ func (f *Frames) begin(ctx context.Context) error {
 		return err
 	}
 	f.delivered, f.differs = 0, false
-	f.inflow, err = f.l.newInflow(c.CachedInfo().Name, config.MaxRequestMaxBytes)
+	f.inflow, err = f.l.newInflow(c.CachedInfo().Name, config.MaxRequestMaxBytes, f.expected)
 	return err
 }
 

@@ -48,7 +48,7 @@ func locate(ctx context.Context, l Log, b bounds, s Start) (place, error) {
 	case want == first.Next:
 		return place{b.first, b.first.Seq, first.Position()}, nil
 	}
-	e, err := search(ctx, l, b, func(f frame.State) bool { return f.Next <= want })
+	e, err := searchRecord(ctx, l, b, want)
 	return place{e, e.Seq, nova.Position{SeqNum: want, Timestamp: seen.Previous}}, err
 }
 
@@ -89,6 +89,76 @@ func FrameOf(ctx context.Context, l Log, record uint64) (seq, first uint64, err 
 	return e.Seq, e.state.Next, err
 }
 
+// searchRecord returns the frame that holds a record within the bounds, or an earlier one if the log has changed.
+// Each probe downloads a frame, so it interpolates by record number. After a guess that does not halve the distance
+// to the record it bisects, for twice as many probes each time.
+func searchRecord(ctx context.Context, l Log, b bounds, want uint64) (edge, error) {
+	_, above, err := frame.ParseHead(b.last.Payload)
+	if err != nil || above.Next <= want {
+		return edge{b.last.Stored, above}, err
+	}
+
+	// The log sequences after best, up to high, hold the records from below up to above.Next.
+	best := b.first
+	high := b.last.Seq - 1
+	_, below := extent(best.Stored)
+	distance := func() uint64 { return min(want-below+1, above.Next-want) }
+
+	bisections := 0
+	penalty := 1
+	for below <= want && best.Seq < high {
+		share := 0.5
+		if bisections == 0 {
+			share = (float64(want-below) + 0.5) / float64(above.Next-below)
+		}
+		probe := min(best.Seq+1+uint64(share*float64(high-best.Seq)), high)
+		stored, err := l.From(ctx, probe)
+		if err != nil {
+			return edge{}, err
+		}
+
+		previous := distance()
+		switch _, state, err := frame.ParseHead(stored.Payload); {
+		case stored.Seq == 0 || stored.Seq > high:
+			high = probe - 1
+		case err != nil:
+			return edge{}, fmt.Errorf("%w: log sequence %d: %w", jslog.ErrDamaged, stored.Seq, err)
+		case state.Next > want:
+			high = probe - 1
+			above = state
+		default:
+			best = edge{stored, state}
+			_, below = extent(stored)
+		}
+
+		if bisections > 0 {
+			bisections--
+		} else if distance() > previous/2 {
+			bisections = penalty
+			penalty *= 2
+		}
+	}
+	return best, nil
+}
+
+// extent returns the number of a frame's first record, and the number after its last. It stops at damage, which is
+// reported only to a read that gets there.
+func extent(stored jslog.Stored) (first, end uint64) {
+	var s frame.Scanner
+	before, err := s.Begin(stored.Payload)
+	if err != nil {
+		return 0, 0
+	}
+
+	for end = before.Next; ; {
+		records, err := s.Next()
+		if err != nil || len(records) == 0 {
+			return before.Next, end
+		}
+		end += uint64(len(records))
+	}
+}
+
 // search returns the last frame whose initial state satisfies before, or the first frame if none does. before must hold for
 // a prefix of the log.
 func search(ctx context.Context, l Log, b bounds, before func(frame.State) bool) (edge, error) {
@@ -108,7 +178,7 @@ func search(ctx context.Context, l Log, b bounds, before func(frame.State) bool)
 			return edge{}, fmt.Errorf("%w: log sequence %d: %w", jslog.ErrDamaged, stored.Seq, err)
 		}
 		if before(state) {
-			best, low = edge{Mark: stored.Mark(), state: state}, stored.Seq+1
+			best, low = edge{Stored: stored, state: state}, stored.Seq+1
 		} else {
 			high = middle - 1
 		}

@@ -68,6 +68,7 @@ type Log interface {
 	Last(ctx context.Context) (jslog.Stored, error)
 	From(ctx context.Context, seq uint64) (jslog.Stored, error)
 	Frames(ctx context.Context, seq uint64) (*jslog.Frames, error)
+	FramesFor(ctx context.Context, seq uint64, bytes int64) (*jslog.Frames, error)
 	CheckEmptied(ctx context.Context) error
 }
 
@@ -79,7 +80,7 @@ func Bounds(ctx context.Context, l Log) (first, tail nova.Position, err error) {
 
 // edge is a frame with the state before or after it.
 type edge struct {
-	jslog.Mark
+	jslog.Stored
 	state frame.State
 }
 
@@ -101,7 +102,7 @@ func boundsOf(ctx context.Context, l Log) (b bounds, err error) {
 		}
 		return b, jslog.ErrNewborn
 	}
-	b.first.Mark = first.Mark()
+	b.first.Stored = first
 	if _, b.first.state, err = frame.ParseHead(first.Payload); err != nil {
 		return b, fmt.Errorf("frame at log sequence %d: %w", first.Seq, err)
 	}
@@ -109,7 +110,7 @@ func boundsOf(ctx context.Context, l Log) (b bounds, err error) {
 	if err != nil {
 		return b, fmt.Errorf("frame at log sequence %d: %w", last.Seq, err)
 	}
-	b.last = edge{Mark: last.Mark(), state: f.After()}
+	b.last = edge{Stored: last, state: f.After()}
 	return b, nil
 }
 
@@ -129,6 +130,7 @@ func Read(ctx context.Context, l Log, start Start, limit uint64, follow bool, ou
 		limit = math.MaxUint64
 	}
 	r := run{left: limit, tail: b.last.state.Next, follow: follow, heartbeats: follow && start.Heartbeats, clamp: start.Clamp, out: out}
+	r.paged = limit <= maxPage
 	if start.Kind == FromTime {
 		r.since = int64(min(start.N, math.MaxInt64))
 	}
@@ -149,7 +151,20 @@ func (r *run) from(ctx context.Context, l Log, at place) error {
 			return err
 		}
 	}
-	frames, err := l.Frames(ctx, at.seq)
+
+	p, err := r.planPage(ctx, l, at)
+	if err != nil {
+		return err
+	}
+	for _, stored := range p.frames {
+		if err := r.frame(stored); err != nil || r.done() {
+			return err
+		}
+		at.frame.Stored = stored
+		at.seq = stored.Seq + 1
+	}
+
+	frames, err := p.consume(ctx, l, at.seq)
 	if err != nil {
 		return err
 	}
@@ -158,7 +173,7 @@ func (r *run) from(ctx context.Context, l Log, at place) error {
 		frames.Alive = r.heartbeat
 	}
 	if r.follow {
-		err = frames.RestOn(ctx, at.frame.Mark)
+		err = frames.RestOn(ctx, at.frame.Mark())
 	}
 	for err == nil && !r.done() {
 		var stored jslog.Stored
@@ -210,6 +225,7 @@ type run struct {
 	left       uint64
 	tail       uint64
 	follow     bool
+	paged      bool // the limit is at most maxPage
 	heartbeats bool
 	clamp      bool  // until the first record
 	reported   bool  // that the tail was reached

@@ -23,6 +23,7 @@ import (
 const (
 	bodyBytes = 128
 	perBatch  = 100
+	perPage   = 100
 	inFlight  = 4000 // records, on both sides
 
 	ours, peer = "nova", "JetStream"
@@ -75,6 +76,7 @@ func compare() {
 		note("`Client.Append` beside a publish, median, µs", n.oneShotTime(), publish)
 		note("`Decide` beside a publish, median, µs", n.decideTime(), publish)
 		note("Records read a second, from messages of 1,000 (JetStream: decodes nothing)", n.readRate(), b.readRate())
+		table.Add("A page of 100 of those records at a scattered position, median, µs", ours, n.pageTime())
 		rate, peakMB := measureProjection(novaURL)
 		table.Add("Records projected onto 100,000 counters a second", ours, rate)
 		table.Add("Peak anonymous memory of that, MB", ours, peakMB)

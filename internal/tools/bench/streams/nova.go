@@ -66,6 +66,20 @@ func (n nova) oneShotTime() float64 {
 	return medianTime(func() { rig.Must(n.Append(ctx, scratchAddr, client.Record{Body: body})) })
 }
 
+func (n nova) pageTime() float64 {
+	const stride = 77_773 // a prime, so that pages begin anywhere in a frame
+	from := 0
+	return medianTime(func() {
+		from = (from + stride) % (*records - perPage)
+		got := 0
+		for _, err := range n.Read(ctx, hitsAddr, client.ReadOptions{SeqNum: uint64(from), Limit: perPage}) {
+			rig.Check(err)
+			got++
+		}
+		checkCount("the page", got, perPage)
+	})
+}
+
 func (n nova) readRate() float64 {
 	return secondRead(func() {
 		got := 0

@@ -20,8 +20,8 @@ func TestFormatOfForwarding(t *testing.T) {
 		"fenced missed invalid unavailable superseded indefinite": {
 			kindFenced, kindMissed, kindInvalid, kindNothing, kindSuperseded, kindIndefinite,
 		},
-		"_NOVA.ended reconnected": {subjectEnded, reconnected},
-		"over kept":               {inboxEnded, inboxAlive},
+		"_NOVA.ended reconnected deleted": {subjectEnded, reconnected, deleted},
+		"over kept":                       {inboxEnded, inboxAlive},
 	} {
 		testkit.Released(t, "the requests between nova's nodes", strings.Join(got, " "), want)
 	}

@@ -204,14 +204,16 @@ func (n *Node) create(ctx context.Context, a nova.Addr, c jslog.Config) error {
 	return nova.Unavailable(err, mayExist)
 }
 
-// Delete deletes a stream. A leader on another node stops at its next write or periodic check.
+// Delete deletes a stream. It tells the other nodes, and one that misses this notices at its next write or check.
 func (n *Node) Delete(ctx context.Context, a nova.Addr) error {
 	if err := a.Validate(); err != nil {
 		return err
 	}
 	return n.change(func() error {
 		defer n.forget(a)
-		return n.logs.Delete(ctx, a)
+		err := n.logs.Delete(ctx, a)
+		_ = n.nc.Publish(subjectEnded, []byte(deleted+" "+a.String())) // a failed request may have taken effect too
+		return err
 	})
 }
 

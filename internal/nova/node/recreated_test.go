@@ -151,6 +151,48 @@ func TestALogIsLookedAfter(t *testing.T) {
 	}
 }
 
+func TestDeletionIsAnnounced(t *testing.T) {
+	ctx := testkit.Context(t)
+	srv := natstest.New(t)
+	leader, _ := testNodeWith(t, srv, Options{RetainEvery: time.Hour, AckTimeout: testkit.Patience})
+	other, _ := testNode(t, srv)
+	testkit.Must(t, leader.Create(ctx, addr, jslog.Config{Memory: true}))
+	old := stream(t, leader)
+	testkit.Value(old.Append(ctx, one("old")))
+
+	testkit.Must(t, other.Delete(ctx, addr))
+	testkit.Eventually(t, "the leader drops the stream", old.isRetired)
+}
+
+// Older nodes and the nats command don't announce a deletion.
+func TestFailedMatchWaitsForTheCheckForDeletion(t *testing.T) {
+	ctx := testkit.Context(t)
+	n, _ := testNodeWith(t, natstest.New(t), Options{RetainEvery: time.Hour, AckTimeout: testkit.Patience})
+	testkit.Must(t, n.Create(ctx, addr, jslog.Config{Memory: true}))
+	old := stream(t, n)
+	first := one("first")
+	first.HasMatch = true
+	testkit.Value(old.Append(ctx, first))
+
+	old.checkNow()
+	if _, err := old.Append(ctx, first); nova.As(err, nova.CodeMissed) == nil {
+		t.Fatalf("before the deletion: got %v, want a failed match", err)
+	}
+
+	testkit.Must(t, n.logs.Delete(ctx, addr))
+	testkit.Must(t, n.Create(ctx, addr, jslog.Config{Memory: true}))
+	checking := make(chan struct{}) // without checkWait, which a slow machine can exceed
+	old.checking = checking
+	go func() {
+		defer close(checking)
+		old.check(ctx)
+	}()
+
+	if r, err := old.Append(ctx, first); err != nil || r.Tail.SeqNum != 1 {
+		t.Errorf("got tail %d, %v; want 1", r.Tail.SeqNum, err)
+	}
+}
+
 // TestUntil: periodic work is not waited for once the lead has ended.
 func TestUntil(t *testing.T) {
 	done := make(chan struct{})

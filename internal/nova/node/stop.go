@@ -39,7 +39,11 @@ func (n *Node) leadEnded(m *nats.Msg) {
 	n.mu.Lock()
 	s := n.streams[a]
 	n.mu.Unlock()
-	if s != nil {
+	switch {
+	case s == nil:
+	case node == deleted:
+		s.checkNow()
+	default:
 		s.forgetLeader(node)
 	}
 }

@@ -33,6 +33,7 @@ type Stream struct {
 	serves   *leaderHost       // from a takeover until the last response
 	retired  bool              // the log was deleted; a new Stream may have the same address
 	checked  time.Time         // start of the last check for deletion
+	checking <-chan struct{}   // closed when that check ends, or after checkWait
 	remote   string            // the last known leader, or ""
 	timeouts int               // its consecutive timeouts
 }
@@ -100,13 +101,13 @@ func (s *Stream) withLeader(ctx context.Context, f func(leaderClient) error) err
 	if e != nil {
 		s.suspect.Store(true)
 	}
-	if !errors.Is(err, jslog.ErrNotFound) || e != nil && e.Indefinite() {
+	if err == nil || !s.wasDeleted(ctx, err) || e != nil && e.Indefinite() {
 		return err
 	}
 	s.n.drop(s)
 	again, reopenErr := s.n.Stream(ctx, s.log.Addr())
 	if reopenErr != nil {
-		return err
+		return reopenErr
 	}
 	return again.attempt(ctx, f)
 }
@@ -328,50 +329,6 @@ func (s *Stream) retain(ctx context.Context, r *retained) error {
 
 	r.observe(u)
 	return r.apply(ctx, s.log, s.n.o.Now)
-}
-
-// check drops the stream if it was deleted or recreated.
-func (s *Stream) check(ctx context.Context) {
-	if errors.Is(s.log.Current(ctx), jslog.ErrNotFound) {
-		s.n.drop(s)
-	}
-}
-
-// retire stops serving a deleted stream, because a recreated one uses the same subject. It does not wait for the leader,
-// which fails without its log.
-func (s *Stream) retire() {
-	s.mu.Lock()
-	s.retired = true
-	l, v := s.leader, s.serves
-	s.mu.Unlock()
-	if v != nil {
-		_ = v.sub.Unsubscribe() // fails only with the connection
-	}
-	if l != nil {
-		left, leave := context.WithCancel(context.Background())
-		leave()
-		_ = l.Stop(left) // does not wait
-	}
-}
-
-// checkIfDue starts a check for deletion if one is due. The maintenance of a local leader counts as one.
-func (s *Stream) checkIfDue(every time.Duration) {
-	s.mu.Lock()
-	since := time.Since(s.checked)
-	due := since > 2*every || (s.leader == nil && since > every)
-	if due {
-		s.checked = time.Now()
-	}
-	s.mu.Unlock()
-	if due {
-		go until(nil, every, s.check)
-	}
-}
-
-func (s *Stream) isRetired() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.retired
 }
 
 // Append appends one batch; see sequencer.Leader. It is one attempt.

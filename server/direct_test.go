@@ -2,6 +2,7 @@ package server_test
 
 import (
 	"bytes"
+	"compress/gzip"
 	"encoding/binary"
 	"io"
 	"net/http"
@@ -68,24 +69,26 @@ func TestMessagesOfAReadAreCompressed(t *testing.T) {
 				if flags > 1 { // the end
 					continue
 				}
-				if flags == 0 {
-					var m novav1.ReadResponse
-					if err := proto.Unmarshal(message, &m); err != nil {
-						t.Fatal(err)
+				if flags == 1 {
+					const extraFlags, fastest = 8, 4 // RFC 1952
+					if got := message[extraFlags]; got != fastest {
+						t.Errorf("%s: gzip's XFL is %d, want %d", kind, got, fastest)
 					}
-					if len(m.Records) > 0 {
-						large++
-					}
-					records += len(m.Records)
+					message = testkit.Value(io.ReadAll(testkit.Value(gzip.NewReader(bytes.NewReader(message)))))
 				}
-				if encoding != "" && flags == 1 {
+				var m novav1.ReadResponse
+				if err := proto.Unmarshal(message, &m); err != nil {
+					t.Fatal(err)
+				}
+				if len(m.Records) > 0 {
 					large++
 				}
+				records += len(m.Records)
 				if encoding != "" && n > 4<<10 && flags == 0 || encoding == "" && flags != 0 {
 					t.Errorf("%s, %q: a message of %d bytes has flags %d", kind, encoding, n, flags)
 				}
 			}
-			if large < 3 || encoding == "" && records != batches*len(batch.Records) {
+			if large < 3 || records != batches*len(batch.Records) {
 				t.Errorf("%s, %q: %d messages with %d records", kind, encoding, large, records)
 			}
 		}

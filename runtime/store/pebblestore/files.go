@@ -49,12 +49,12 @@ func (f privateFS) createRenamed(name string, c vfs.DiskWriteCategory) (vfs.File
 	return file, nil
 }
 
+// MkdirAll leaves an existing folder to its owner. Pebble calls it at each open.
 func (f privateFS) MkdirAll(dir string, _ os.FileMode) error {
-	err := f.FS.MkdirAll(dir, dirMode)
-	if err == nil && vfs.Root(f.FS) == vfs.Default {
-		owner.Inherit(dir)
+	if vfs.Root(f.FS) == vfs.Default {
+		owner.PrepareFolder(dir)
 	}
-	return err
+	return f.FS.MkdirAll(dir, dirMode)
 }
 
 // Unwrap returns the underlying file system.

@@ -11,7 +11,7 @@ const (
 	KeyFilterBytes = 64 << 20
 )
 
-// KeyFilter is a growing Bloom filter of the keys that a fold has received. While a fold hydrates an empty table, it
+// KeyFilter is a growing Bloom filter of the keys that a fold has received. During a table's first load, it
 // saves the lookup of the old row for each new key. The fold's tables share one, on one goroutine.
 //
 // Once it has reached its size, further keys crowd the last block. More of the new keys are then looked up.

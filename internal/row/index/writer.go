@@ -4,6 +4,8 @@ import (
 	"context"
 
 	"github.com/typedfold/fold/internal/row/rowcodec"
+	"github.com/typedfold/fold/internal/store/layout"
+	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -18,11 +20,29 @@ type Writer struct {
 }
 
 // NewWriter returns a writer for the table in the store g. seen serves FirstUse, and may be nil.
+//
+// If the store's first load was interrupted, it adds the table's stored keys to seen, which is much cheaper than a
+// lookup of each remaining key. Otherwise it reads at most one key.
 func NewWriter(ctx context.Context, g store.Getter, x *Table, seen *KeyFilter) (*Writer, error) {
 	w := &Writer{table: x, seen: seen}
-	return w, store.Each(ctx, g, x.codec.Bounds(x.prefix), func(store.Iterator) (bool, error) {
-		w.seen = nil
-		return false, nil
+	if seen == nil {
+		return w, nil
+	}
+
+	facts, err := layout.ReadFacts(g, kv.Cursor{}) // those of the first load need no cursor
+	if err != nil {
+		return nil, err
+	}
+	w.Expect(facts.LoadTo) // a bucket has no more keys than revisions
+
+	return w, store.Each(ctx, g, x.codec.Bounds(x.prefix), func(it store.Iterator) (bool, error) {
+		if !facts.Loading {
+			w.seen = nil
+			return false, nil
+		}
+
+		w.FirstUse(store.NATSKey(it.Key()))
+		return true, nil
 	})
 }
 

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"encoding/base64"
 	"testing"
 
 	"google.golang.org/protobuf/encoding/protowire"
@@ -97,5 +98,23 @@ func TestUndoRestoresUnknownFieldsInsideAnAny(t *testing.T) {
 	w.file("rows/a.yaml", "Plugin: []")
 	w.expect("apply -f DIR/rows --prune Plugin --force --yes --undo DIR/undo.yaml", cli.ExitOK)
 	w.expect("apply -f DIR/undo.yaml --yes --force", cli.ExitOK)
+	w.holds(before)
+}
+
+func TestOnlyAnUndoRemovesUnknownFieldsInsideAnAny(t *testing.T) {
+	w := pluginWorld(t)
+	w.raw("plugin.a", pluginValue(headerEntry("x")))
+	before := w.values()
+
+	newer := wireField(9, "of a later release")
+	raw := base64.StdEncoding.EncodeToString([]byte(pluginValue(newer + headerEntry("x"))))
+	w.file("rows/a.yaml", `Plugin: {id: a, $raw: "`+raw+`"}`)
+	w.expect("apply -f DIR/rows --yes --undo DIR/undo.yaml", cli.ExitOK)
+
+	w.file("rows/a.yaml", `Plugin: {id: a, config: {"@type": "type.googleapis.com/plugins.v1.Headers", set: {z: on}}}`)
+	w.expect("apply -f DIR/rows --yes", cli.ExitOK)
+	w.holds(map[string]string{"plugin.a": pluginValue(newer + headerEntry("z"))})
+
+	w.expect("apply -f DIR/undo.yaml --yes", cli.ExitOK)
 	w.holds(before)
 }

@@ -261,6 +261,10 @@ func (in *applyInput) planRow(index int, r rowtext.Row) plan.Row {
 	t, m := in.tables[r.Table], r.Message
 	row := plan.Row{Key: r.Key, Delete: r.Delete, Exact: m == nil && !r.Delete, Source: r.File + ":" + strconv.Itoa(r.Line)}
 	row.Value = plan.Value{Bytes: r.Raw, ContentType: r.ContentType, TTL: r.TTL}
+	if !r.InUndoFile { // an undo file has a row as fields only if they are all of its value
+		row.Anys = rowcodec.MergeAnys
+	}
+
 	switch {
 	case r.Keeps:
 		in.kept[index] = &keptRow{Row: r}

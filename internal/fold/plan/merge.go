@@ -41,7 +41,7 @@ func (c *Change) merge() (same bool, err error) {
 		_, err = c.mergeExact()
 		return false, err
 	}
-	c.New.Bytes, same, err = c.Table.Replace(old, c.New.Bytes)
+	c.New.Bytes, same, err = c.Table.Replace(old, c.New.Bytes, c.wanted.Anys)
 	if same {
 		c.New.Bytes, c.New.ContentType = old.Value, old.ContentType
 	}

@@ -49,6 +49,8 @@ type Row struct {
 	// Exact compares and writes these very bytes, apart from the status. Otherwise rows are compared as messages, keep what the
 	// schema lacks, and are renewed if they expire.
 	Exact bool
+	// Anys says whether a row that is not Exact also keeps what the schema lacks inside an Any.
+	Anys rowcodec.AnyMode
 	// Source says where the row is from, for errors.
 	Source string
 }

@@ -19,6 +19,16 @@ const (
 	anyValue   = 2
 )
 
+// AnyMode says what becomes of the unknown binary fields inside a stored Any when its row is replaced.
+type AnyMode uint8
+
+const (
+	// WholeAnys takes each wanted Any as the whole value. Its bytes can hold any field, so one that they lack is unset.
+	WholeAnys AnyMode = iota
+	// MergeAnys keeps those fields. It is for rows that were read from text, which can't name them.
+	MergeAnys
+)
+
 var marshalStable = proto.MarshalOptions{Deterministic: true, AllowPartial: true}.Marshal
 
 // Equal reports whether two rows are equal. It compares the content of an Any as a message if the program has its type.
@@ -123,14 +133,18 @@ func setAnyValue(m protoreflect.Message, value []byte) {
 }
 
 // assignAny assigns the content of one Any to that of another. dst keeps its bytes if its content does not change.
-// It returns false, and does nothing, unless both are Anys with the same known type.
-func assignAny(dst, src protoreflect.Message, depth int) (done bool, err error) {
+// It returns false, and does nothing, unless Anys are merged and both are Anys with the same known type.
+func (a assigner) assignAny(dst, src protoreflect.Message) (done bool, err error) {
+	if a.anys == WholeAnys {
+		return false, nil
+	}
+
 	var opts proto.UnmarshalOptions
-	to, ok := contentOf(dst, opts, depth)
+	to, ok := contentOf(dst, opts, a.depth)
 	if !ok || !anyField(dst, anyTypeURL).Equal(anyField(src, anyTypeURL)) {
 		return false, nil
 	}
-	from, ok := contentOf(src, opts, depth)
+	from, ok := contentOf(src, opts, a.depth)
 	if !ok {
 		return false, nil
 	}
@@ -139,7 +153,8 @@ func assignAny(dst, src protoreflect.Message, depth int) (done bool, err error) 
 	if err != nil {
 		return true, err
 	}
-	if err := assign(to, from, depth+1); err != nil {
+	inner := assigner{anys: a.anys, depth: a.depth + 1}
+	if err := inner.assign(to, from); err != nil {
 		return true, err
 	}
 	after, err := marshalStable(to.Interface())

@@ -61,7 +61,7 @@ func TestRowsAreComparedByTheMessageInAnAny(t *testing.T) {
 	} {
 		for place, row := range placesOfAny {
 			a, b := &kv.Update{Value: row(pair.a)}, &kv.Update{Value: row(pair.b)}
-			_, same, err := c.Replace(a, b.Value)
+			_, same, err := c.Replace(a, b.Value, WholeAnys)
 			got := []bool{same, c.EqualValues(a, b), c.Reordered(a, b), c.SameButStatus(a, b)}
 			if err != nil || slices.Contains(got, !pair.want) {
 				t.Errorf("%s, in %s: got %v, %v; want all %t", name, place, got, err, pair.want)
@@ -76,13 +76,54 @@ func TestReplaceKeepsUnknownFieldsInAnAny(t *testing.T) {
 	newer := bytesField(9, []byte("newer"))
 	for place, row := range placesOfAny {
 		old := &kv.Update{Value: row(packed(known, mapOf("b", "a"), newer))}
-		if _, same, err := c.Replace(old, row(packed(known, mapOf("a", "b")))); !same || err != nil {
+		if _, same, err := c.Replace(old, row(packed(known, mapOf("a", "b"))), MergeAnys); !same || err != nil {
 			t.Errorf("in %s: an equal row gives %t, %v; want true", place, same, err)
 		}
 
-		got, _, err := c.Replace(old, row(packed(known, mapOf("c"))))
+		got, _, err := c.Replace(old, row(packed(known, mapOf("c"))), MergeAnys)
 		if want := row(packed(known, newer, mapOf("c"))); err != nil || !bytes.Equal(got, want) {
 			t.Errorf("in %s: got %q, %v; want %q", place, got, err, want)
+		}
+	}
+}
+
+func TestReplaceTakesAWholeAny(t *testing.T) {
+	const known = "google.protobuf.Struct"
+	c := tableOf(t, `key: "row.{id}"`, anyFields)
+	newer := bytesField(9, []byte("newer"))
+	for place, row := range placesOfAny {
+		old := &kv.Update{Value: slices.Concat(newer, row(packed(known, mapOf("b", "a"), newer)))}
+		if _, same, err := c.Replace(old, row(packed(known, newer, mapOf("a", "b"))), WholeAnys); !same || err != nil {
+			t.Errorf("in %s: an equal row gives %t, %v; want true", place, same, err)
+		}
+
+		for _, content := range [][]byte{mapOf("b", "a"), mapOf("c"), bytesField(8, []byte("other"))} {
+			wanted := row(packed(known, content))
+			got, _, err := c.Replace(old, wanted, WholeAnys)
+			if want := slices.Concat(newer, wanted); err != nil || !bytes.Equal(got, want) {
+				t.Errorf("in %s: got %q, %v; want %q", place, got, err, want)
+			}
+		}
+	}
+}
+
+func TestReplaceOfAListWithWholeAnys(t *testing.T) {
+	c := tableOf(t, `key: "row.{id}"`, anyFields)
+	// part encodes an element whose Any holds only an unknown field.
+	part := func(inside string, outside ...byte) []byte {
+		return bytesField(5, outside, bytesField(1, packed("google.protobuf.Struct", bytesField(9, []byte(inside)))))
+	}
+	a, b, other := part("a"), part("b"), part("other")
+	marked := part("a", bytesField(9, []byte("newer"))...)
+
+	for name, test := range map[string]struct{ old, wanted, want []byte }{
+		"two become another":          {slices.Concat(a, b), other, other},
+		"an unknown field moves":      {slices.Concat(marked, b), slices.Concat(b, a), slices.Concat(b, marked)},
+		"an unknown field is unclear": {slices.Concat(marked, b), other, nil},
+	} {
+		got, _, err := c.Replace(&kv.Update{Value: test.old}, test.wanted, WholeAnys)
+		if refused := test.want == nil; (err != nil) != refused || !bytes.Equal(got, test.want) {
+			t.Errorf("%s: got %q, %v; want %q", name, got, err, test.want)
 		}
 	}
 }

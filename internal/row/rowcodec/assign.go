@@ -5,6 +5,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
 )
 
 // maxComparisons bounds the work of pairing the changed elements of one list.
@@ -15,14 +16,20 @@ const unclearElement = "an element has fields that the schema lacks, and it is u
 
 // Assign gives dst the fields of src. It changes nested messages in place, so that they keep their unknown fields, and
 // Mutate finds the JSON that each was read from. dst may then share parts of src. Its refusal is a *PathError.
-func Assign(dst, src protoreflect.Message) error { return assign(dst, src, 0) }
+// It is for a src that was read from text, so it merges Anys too.
+func Assign(dst, src protoreflect.Message) error { return assigner{anys: MergeAnys}.assign(dst, src) }
 
-// assign is Assign for messages that are inside depth Anys.
-func assign(dst, src protoreflect.Message, depth int) error {
+// assigner assigns messages that are inside depth Anys.
+type assigner struct {
+	anys  AnyMode
+	depth int
+}
+
+func (a assigner) assign(dst, src protoreflect.Message) error {
 	if unknown := src.GetUnknown(); len(unknown) > 0 {
 		dst.SetUnknown(unknown)
 	}
-	if done, err := assignAny(dst, src, depth); done {
+	if done, err := a.assignAny(dst, src); done {
 		return err
 	}
 	for fd := range dst.Range {
@@ -36,11 +43,11 @@ func assign(dst, src protoreflect.Message, depth int) error {
 		case !dst.Has(fd) || fd.Message() == nil || fd.IsMap() && fd.MapValue().Message() == nil:
 			dst.Set(fd, v)
 		case fd.IsMap():
-			err = assignMap(dst.Mutable(fd).Map(), v.Map(), depth)
+			err = a.assignMap(dst.Mutable(fd).Map(), v.Map())
 		case fd.IsList():
-			err = assignList(fd, dst.Mutable(fd).List(), v.List(), depth)
+			err = a.assignList(fd, dst.Mutable(fd).List(), v.List())
 		default:
-			err = assign(dst.Mutable(fd).Message(), v.Message(), depth)
+			err = a.assign(dst.Mutable(fd).Message(), v.Message())
 		}
 		if err != nil {
 			return err
@@ -49,14 +56,14 @@ func assign(dst, src protoreflect.Message, depth int) error {
 	return nil
 }
 
-func assignMap(dst, src protoreflect.Map, depth int) error {
+func (a assigner) assignMap(dst, src protoreflect.Map) error {
 	for k := range dst.Range {
 		if !src.Has(k) {
 			dst.Clear(k)
 		}
 	}
 	for k, v := range src.Range {
-		if err := assign(dst.Mutable(k).Message(), v.Message(), depth); err != nil {
+		if err := a.assign(dst.Mutable(k).Message(), v.Message()); err != nil {
 			return err
 		}
 	}
@@ -67,14 +74,15 @@ func assignMap(dst, src protoreflect.Map, depth int) error {
 type element struct {
 	protoreflect.Message
 	index  int
-	fields protoreflect.Message // a normalized copy, with only the fields that the schema has
+	fields protoreflect.Message // a normalized copy, without the unknown fields that assign keeps
 	known  string               // its encoding
 	pair   *element             // the same element in the other list, or nil
 }
 
-func elementsOf(list protoreflect.List, depth int) ([]*element, error) {
+func (a assigner) elementsOf(list protoreflect.List) ([]*element, error) {
 	elements := make([]*element, list.Len())
 	discard := proto.UnmarshalOptions{DiscardUnknown: true, AllowPartial: true}
+	insideAnys := proto.UnmarshalOptions{DiscardUnknown: a.anys == MergeAnys}
 	for i := range elements {
 		m := list.Get(i).Message()
 		known := m.New().Interface()
@@ -83,7 +91,7 @@ func elementsOf(list protoreflect.List, depth int) ([]*element, error) {
 			err = discard.Unmarshal(b, known)
 		}
 		if err == nil {
-			normalize(known.ProtoReflect(), discard, depth)
+			normalize(known.ProtoReflect(), insideAnys, a.depth)
 			b, err = marshalStable(known)
 		}
 		if err != nil {
@@ -100,12 +108,12 @@ func unpaired(elements []*element) []*element {
 
 // assignList keeps each element of dst that clearly continues in src. The others are replaced, which Mutate refuses if that
 // could misplace a JSON member.
-func assignList(fd protoreflect.FieldDescriptor, dst, src protoreflect.List, depth int) error {
-	old, err := elementsOf(dst, depth)
+func (a assigner) assignList(fd protoreflect.FieldDescriptor, dst, src protoreflect.List) error {
+	old, err := a.elementsOf(dst)
 	if err != nil {
 		return err
 	}
-	wanted, err := elementsOf(src, depth)
+	wanted, err := a.elementsOf(src)
 	if err != nil {
 		return err
 	}
@@ -113,7 +121,7 @@ func assignList(fd protoreflect.FieldDescriptor, dst, src protoreflect.List, dep
 	pairSimilar(unpaired(old), unpaired(wanted))
 	if len(unpaired(wanted)) > 0 {
 		for _, e := range unpaired(old) {
-			if _, found := UnknownField(e.Interface()); found {
+			if a.keepsUnknown(e.Message) {
 				return &PathError{Path: string(fd.Name()), Why: unclearElement}
 			}
 		}
@@ -123,13 +131,24 @@ func assignList(fd protoreflect.FieldDescriptor, dst, src protoreflect.List, dep
 		m := e.Message
 		if e.pair != nil {
 			m = e.pair.Message
-			if err := assign(m, e.Message, depth); err != nil {
+			if err := a.assign(m, e.Message); err != nil {
 				return err
 			}
 		}
 		dst.Append(protoreflect.ValueOfMessage(m))
 	}
 	return nil
+}
+
+// keepsUnknown reports whether m has unknown fields that an assignment must keep.
+func (a assigner) keepsUnknown(m protoreflect.Message) bool {
+	types := protoregistry.GlobalTypes
+	if a.anys == WholeAnys {
+		types = nil
+	}
+
+	_, found := unknownField(m, types)
+	return found
 }
 
 // pairEqual pairs the unchanged elements. If only some of several equal ones remain, it is unclear which.

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/reflect/protopath"
 	"google.golang.org/protobuf/reflect/protorange"
 	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 )
@@ -151,13 +152,18 @@ func (e *Edit) convert(m proto.Message) ([]byte, error) {
 
 // UnknownField returns the path to the first binary field in m that its schema lacks, which ends in "?".
 func UnknownField(m proto.Message) (path string, found bool) {
-	_ = protorange.Range(m.ProtoReflect(), func(v protopath.Values) error {
+	return unknownField(m.ProtoReflect(), protoregistry.GlobalTypes)
+}
+
+// unknownField is like UnknownField, but looks only into the Anys of the given types, which may be nil.
+func unknownField(m protoreflect.Message, types *protoregistry.Types) (path string, found bool) {
+	_ = protorange.Options{Resolver: types}.Range(m, func(v protopath.Values) error {
 		if v.Index(-1).Step.Kind() != protopath.UnknownAccessStep {
 			return nil
 		}
 		path, found = v.Path[1:].String(), true
 		return protorange.Terminate
-	})
+	}, nil)
 	return path, found
 }
 

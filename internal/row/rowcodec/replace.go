@@ -9,8 +9,8 @@ import (
 
 // Replace returns the value that makes the row old read as wanted, which Encode has returned. same is true if it does already.
 // The result keeps the status, and the JSON members and binary fields that the schema lacks, unless folds can't read old. If that would take a
-// guess, the error is a *PathError.
-func (c *Table) Replace(old *kv.Update, wanted []byte) (value []byte, same bool, err error) {
+// guess, the error is a *PathError. anys decides about the binary fields inside an Any.
+func (c *Table) Replace(old *kv.Update, wanted []byte, anys AnyMode) (value []byte, same bool, err error) {
 	m, err := c.DecodeNew(old.Value, old.ContentType)
 	if err != nil || c.CheckSize(old.Value) != nil {
 		return wanted, false, nil
@@ -31,7 +31,7 @@ func (c *Table) Replace(old *kv.Update, wanted []byte) (value []byte, same bool,
 	before := proto.Clone(m)
 	edit, err := c.Edit(old.Value, old.ContentType, m)
 	if err == nil {
-		err = Assign(m.ProtoReflect(), want.ProtoReflect())
+		err = assigner{anys: anys}.assign(m.ProtoReflect(), want.ProtoReflect())
 	}
 	if err != nil {
 		return nil, false, err

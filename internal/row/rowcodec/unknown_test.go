@@ -46,7 +46,7 @@ func TestAKnownMemberOfAOneofWinsOverAnUnknownOne(t *testing.T) {
 			m := testkit.Value(older.DecodeNew(stored, ""))
 			edit := testkit.Value(older.Edit(stored, "", m))
 			testkit.Must(t, Assign(m.ProtoReflect(), wanted.ProtoReflect()))
-			replaced, _, err := older.Replace(&kv.Update{Value: stored}, testkit.Value(older.Encode(wanted)))
+			replaced, _, err := older.Replace(&kv.Update{Value: stored}, testkit.Value(older.Encode(wanted)), WholeAnys)
 			testkit.Must(t, err)
 
 			for writer, value := range map[string][]byte{
@@ -64,7 +64,7 @@ func TestAKnownMemberOfAOneofWinsOverAnUnknownOne(t *testing.T) {
 func TestTwoMembersOfAOneofInJSONAreRejected(t *testing.T) {
 	for _, codec := range []string{"value: CODEC_JSON", "value: CODEC_PROTOJSON"} {
 		older, newer := releases(t, codec, "oneof action { int32 deny = 2; }")
-		value, _, err := older.Replace(&kv.Update{Value: []byte(`{"redirect":"away"}`)}, []byte(`{"deny":403}`))
+		value, _, err := older.Replace(&kv.Update{Value: []byte(`{"redirect":"away"}`)}, []byte(`{"deny":403}`), WholeAnys)
 		testkit.Must(t, err)
 		if m, err := newer.DecodeNew(value, ""); err == nil {
 			t.Errorf("%s: %s is read as %v, want an error", codec, value, m)

@@ -102,6 +102,12 @@ func TestCallersOptionsAreKept(t *testing.T) {
 	if inBackground(t, s.URL()).Opts.CustomReconnectDelayCB == nil {
 		t.Error("no backoff by default")
 	}
+
+	o = &inBackground(t, s.URL(), nats.MaxReconnects(10)).Opts
+	if o.CustomReconnectDelayCB != nil || o.ReconnectWait != nats.DefaultReconnectWait {
+		t.Errorf("limited reconnects pause for %v (overridden: %v), want the default of nats.go",
+			o.ReconnectWait, o.CustomReconnectDelayCB != nil)
+	}
 }
 
 func TestConnectionSurvivesServerErrors(t *testing.T) {

@@ -31,7 +31,8 @@ func (o ConnectOptions) defaultTimes() nats.Option {
 		if n.ReconnectWait == unset {
 			n.ReconnectWait = nats.DefaultReconnectWait
 			ownJitter := n.ReconnectJitter != nats.DefaultReconnectJitter || n.ReconnectJitterTLS != nats.DefaultReconnectJitterTLS
-			if n.CustomReconnectDelayCB == nil && !ownJitter {
+			neverGivesUp := n.MaxReconnect < 0 // short pauses would use up a limit sooner
+			if n.CustomReconnectDelayCB == nil && !ownJitter && neverGivesUp {
 				n.CustomReconnectDelayCB = reconnectDelay
 			}
 		}

@@ -3,7 +3,6 @@ package bucket
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -32,8 +31,6 @@ const (
 	// sharedFor is how long every turn reads after another process has written the key.
 	sharedFor = 10 * time.Second
 )
-
-var errTurnTooLate = fmt.Errorf("too little time is left for the write: %w", context.DeadlineExceeded)
 
 // Written passes a stored entry to the next caller, which can then skip its read. The entry is stale if another
 // process has written the key since. Callers must not modify it.
@@ -84,6 +81,8 @@ type queue struct {
 	lastWrite, pace time.Duration
 	// lostAt is when a caller last lost a race.
 	lostAt time.Time
+	// newestFirst is the number of turns that go to the end of the line next. See newestPerWaste.
+	newestFirst int
 }
 
 // Caller is one call of Mutate. It is not safe for concurrent use.
@@ -101,6 +100,9 @@ type Caller struct {
 	// calling is true while its function runs, and since is when that last changed. t.mu guards both.
 	calling bool
 	since   time.Time
+	// ctx is that of its last Take, and wasOldest is true if it got the turn at the front of the line. t.mu guards both.
+	ctx       context.Context
+	wasOldest bool
 }
 
 // Join adds a caller for a key, before it reads the key. Call [Caller.Leave] when it is done.
@@ -142,14 +144,14 @@ func (c *Caller) mark(calling bool) time.Time {
 // A caller that has had to wait gets an error if its deadline is too near. Otherwise, under overload, each turn would
 // go to a caller whose deadline ends during its write.
 func (c *Caller) Take(ctx context.Context) (written *Written, stale bool, err error) {
-	queued, waits := time.Now(), !c.enqueue()
+	queued, waits := time.Now(), !c.enqueue(ctx)
 	if waits {
 		err = c.await(ctx)
 	}
 	c.t.mu.Lock()
 	defer c.t.mu.Unlock()
 	if deadline, ok := ctx.Deadline(); ok && waits && err == nil && time.Until(deadline) < c.needs(queued, deadline) {
-		err = errTurnTooLate
+		err = errTooLate
 	}
 	if err != nil {
 		c.q.remove(c, c.q.written)
@@ -213,9 +215,10 @@ func (c *Caller) Pass(written *Written) {
 }
 
 // enqueue puts the caller in line, and reports whether it has the turn.
-func (c *Caller) enqueue() bool {
+func (c *Caller) enqueue(ctx context.Context) bool {
 	c.t.mu.Lock()
 	defer c.t.mu.Unlock()
+	c.ctx = ctx
 	if !slices.Contains(c.q.line, c) {
 		c.q.line, c.given, c.since = append(c.q.line, c), make(chan struct{}), time.Now()
 	}
@@ -267,8 +270,28 @@ func (q *queue) remove(c *Caller, written *Written) {
 	}
 	q.turns++
 	q.written = written
-	if len(q.line) > 0 {
-		q.line[0].since = time.Now()
-		close(q.line[0].given)
+	if c.wasOldest && c.ctx.Err() != nil {
+		q.newestFirst = newestPerWaste
 	}
+	q.giveTurn()
+}
+
+// giveTurn gives the turn to the caller that has waited longest, unless such a caller has just wasted it.
+func (q *queue) giveTurn() {
+	if len(q.line) == 0 {
+		q.newestFirst = 0
+		return
+	}
+
+	overtakes := q.newestFirst > 0
+	if overtakes {
+		q.newestFirst--
+		last := len(q.line) - 1
+		q.line = slices.Insert(q.line[:last], 0, q.line[last])
+	}
+
+	next := q.line[0]
+	next.wasOldest = !overtakes
+	next.since = time.Now()
+	close(next.given)
 }

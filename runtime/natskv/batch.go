@@ -100,9 +100,12 @@ type batchWrite struct {
 	lost []*batchAttempt
 	// abandoned counts the attempts that the server has dropped after their first message.
 	abandoned int
-	// foundNoRoom is true once the server has had too many open batches. hasSlot is true while the batch counts in
-	// Bucket.openBatches.
-	foundNoRoom, hasSlot bool
+	// foundNoRoom is true once the server has had too many open batches.
+	foundNoRoom bool
+	// othersOpen is about how many batches of this process were open when the server got the last attempt.
+	othersOpen int
+	// slot is its claim on Bucket.openBatches.
+	slot *bucket.Slot
 	// forever exempts the messages from the bucket's max age.
 	forever bool
 	// fences is true if the batch is a fence record, so that batch.Fence is no longer current after it.
@@ -159,7 +162,8 @@ func (b *Bucket) send(ctx, lookup context.Context, s *batchWrite) (kv.Version, e
 	}
 	c.guard(b, s.batch.Ops...)
 	s.b, s.lookup, s.call = b, lookup, c
-	defer s.releaseSlot()
+	s.slot = b.openBatches.For(min(int(c.rest)+1, 2)) // it waits for the replies to its first and last messages
+	defer s.slot.Finish(ctx)
 	v, err := b.complete(ctx, c, s, c.step(nil))
 	if err == nil && !s.fences {
 		b.tail.stored(s.batch.Fence, v.Seq())
@@ -270,9 +274,12 @@ func (b *Bucket) batchRefused(ctx context.Context, s *batchWrite, err error) (bu
 	case jsclient.CodeDuplicateInBatch: // an earlier attempt is stored, and Bucket.complete finds its revision
 		return bucket.Lasting, err
 	case jsclient.CodeBatchIncomplete:
-		if !refused.begun { // 2.12 returns this code when too many batches are in flight
-			s.noteNoRoom()
-			return bucket.Passing, err
+		if !refused.begun {
+			if b.incompleteMeansNoRoom(ctx) {
+				s.noteNoRoom()
+				return bucket.Passing, err
+			}
+			err = fmt.Errorf("it could not stage the first message, so check its storage: %w", err)
 		}
 		err = fmt.Errorf("%w: %w", kv.ErrBatchAbandoned, err)
 		if s.abandoned++; s.abandoned <= batchRestarts && s.call.write.Window > 0 {

@@ -12,13 +12,33 @@ import (
 // refuses the first message of any other. A batch that is refused so joins a queue, and so do new ones until that is
 // empty. A process that stays within the server's limit never waits here.
 
-// maxOpenBatches limits the batches that have left the queue, and have not yet sent their last message.
-const maxOpenBatches = 40
+// defaultOpenBatches limits the batches that have left the queue, and have not yet sent their last message.
+const defaultOpenBatches = 40
+
+// openBatchLimit returns the number of slots for a process that had this many open batches when one was refused. It
+// leaves a fifth to other clients. The count is rough, so it must be well above the server's default to matter.
+func openBatchLimit(open int) int {
+	if open < 2*defaultOpenBatches {
+		return defaultOpenBatches
+	}
+	return open * 4 / 5
+}
 
 // noteNoRoom records that the server has too many open batches. The write then goes on until its deadline.
 func (s *batchWrite) noteNoRoom() {
 	s.foundNoRoom = true
 	s.call.refused = 0
+	s.b.openBatches.SetLimit(openBatchLimit(s.othersOpen))
+}
+
+// incompleteMeansNoRoom reports whether the stream leader may refuse a first message as "incomplete" because it has too
+// many open batches. The cached version may be that of an earlier leader, so it can't rule that out.
+func (b *Bucket) incompleteMeansNoRoom(ctx context.Context) bool {
+	if !jsclient.ReportsTooManyBatches(&b.stream.Settings.Load().Config) {
+		return true
+	}
+	info, err := b.stream.ReadSettings(ctx)
+	return err == nil && !jsclient.ReportsTooManyBatches(&info.Config)
 }
 
 // awaitSlot waits for a slot if batches are queuing. A fence record goes ahead, since an election may depend on it.
@@ -26,17 +46,18 @@ func (s *batchWrite) noteNoRoom() {
 // A batch keeps its slot while the server refuses it. That bounds the retries while other clients take up the room.
 func (s *batchWrite) awaitSlot(ctx context.Context) error {
 	b := s.b
-	isCrowded := s.foundNoRoom || len(b.openBatches) > 0
-	if !isCrowded || s.hasSlot || s.fences {
+	isCrowded := s.foundNoRoom || b.openBatches.InUse()
+	if !isCrowded || s.fences {
 		return nil
 	}
 
-	select {
-	case b.openBatches <- struct{}{}:
-		s.hasSlot = true
-	case <-ctx.Done():
-		err := fmt.Errorf("wait behind other batches, of which the server takes only a few at once: %w", ctx.Err())
+	hadSlot := s.slot.Held()
+	if err := s.slot.Acquire(ctx); err != nil {
+		err = fmt.Errorf("wait behind other batches, of which the server takes only a few at once: %w", err)
 		return bucket.NotWritten(jsclient.AsBucketError(b.name, b.api.WithDialFailure(err)))
+	}
+	if hadSlot {
+		return nil
 	}
 
 	// Once the link is quick again, a single write needs no batch.
@@ -45,11 +66,4 @@ func (s *batchWrite) awaitSlot(ctx context.Context) error {
 		return bucket.ErrReadAgain
 	}
 	return nil
-}
-
-func (s *batchWrite) releaseSlot() {
-	if s.hasSlot {
-		s.hasSlot = false
-		<-s.b.openBatches
-	}
 }

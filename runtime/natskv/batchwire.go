@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nuid"
@@ -34,6 +35,8 @@ type batchAttempt struct {
 	// replies is our own channel, since SubscribeSync allocates 512 KiB. It is nil for up to two messages. They are
 	// sent one after the other anyway, so they are plain requests, which spare a cluster's servers a subscription.
 	replies chan *nats.Msg
+	// open is true while the server may be waiting for the rest of the batch.
+	open bool
 }
 
 // publishBatch sends the batch once and returns the last operation's revision. An error response is returned as a
@@ -49,7 +52,7 @@ func (b *Bucket) publishBatch(ctx, lookup context.Context, s *batchWrite) (last 
 	if err := b.awaitSendable(ctx); err != nil {
 		return 0, fmt.Errorf("nothing stored: %w", jsclient.AsBucketError(b.name, err))
 	}
-	if s.hasSlot { // to start over would cost the batch its place in the queue
+	if s.slot.Held() { // to start over would cost the batch its place in the queue
 		if ctx, err = b.renewFenceRead(ctx); err != nil {
 			return 0, fmt.Errorf("nothing stored: %w", err)
 		}
@@ -75,15 +78,16 @@ func (b *Bucket) publishBatch(ctx, lookup context.Context, s *batchWrite) (last 
 	if err := b.checkInTime(ctx); err != nil {
 		return 0, err
 	}
-	if err := o.begin(ctx); err != nil {
+	defer o.abandon()
+	if err := o.begin(ctx, s); err != nil {
 		return 0, err
 	}
-	ctx, err = b.renewFenceRead(ctx) // an abandoned batch would count toward the server's limit for ten seconds
+	ctx, err = b.renewFenceRead(ctx) // to start over would send all messages again
 	if err := cmp.Or(err, b.checkInTime(ctx), s.call.checkRepeat()); err != nil {
 		return 0, fmt.Errorf("nothing stored: %w", err)
 	}
 	if len(o.msgs) > 1 { // the server has accepted the batch
-		s.releaseSlot()
+		s.slot.Release()
 	}
 	last, err = o.commit(ctx)
 	if refused, ok := errors.AsType[*refusedBatch](err); ok {
@@ -95,6 +99,7 @@ func (b *Bucket) publishBatch(ctx, lookup context.Context, s *batchWrite) (last 
 		_ = backoff.Sleep(ctx, jsclient.ResendEvery)
 	}
 	if denied, ok := natsperm.Cause(ctx, err).(*PermissionError); ok && !denied.Subscribe {
+		o.open = len(o.msgs) > 1 // the denied message may be the last
 		return 0, fmt.Errorf("nothing stored: %w", denied)
 	}
 	if errors.Is(err, kv.ErrOutcomeUnknown) {
@@ -108,6 +113,24 @@ func (b *Bucket) publishBatch(ctx, lookup context.Context, s *batchWrite) (last 
 		err = o.checkNoneSkipped(lookup, s.padding, last)
 	}
 	return last, err
+}
+
+// abandon has the server drop the batch if it is open. It would otherwise count toward the limit for ten seconds.
+//
+// A gap in the batch's sequence does that. The message has the subject of the first, so it takes the same route and
+// needs the same permission. A stream with batches turned off refuses it. So does a server that ignores the batch
+// headers, since no stream can have the name that it expects.
+func (o *batchAttempt) abandon() {
+	if !o.open {
+		return
+	}
+
+	h := nats.Header{
+		kvstream.HeaderBatchID:  {o.id},
+		kvstream.HeaderBatchSeq: {strconv.Itoa(len(o.msgs) + 2)},
+		nats.ExpectedStreamHdr:  {"."},
+	}
+	_ = o.b.api.Conn.PublishMsg(&nats.Msg{Subject: o.msgs[0].Subject, Header: h}) // or else the batch expires
 }
 
 // build creates all messages up front, so that nothing is sent if one is too large.
@@ -193,16 +216,34 @@ func (b *Bucket) hasRoomFor(size int64) bool {
 
 // begin sends all but the last message, which commits the batch. It waits until the first is accepted as part of a
 // batch, so a server without batches stores at most that one.
-func (o *batchAttempt) begin(ctx context.Context) error {
+func (o *batchAttempt) begin(ctx context.Context, s *batchWrite) error {
 	n := len(o.msgs)
 	if n == 1 {
 		return nil
 	}
-	if _, sent, err := o.request(ctx, 1); !sent {
+
+	began := time.Now()
+	begunBefore := o.b.begunBatches.Load()
+	_, sent, err := o.request(ctx, 1)
+	if !sent {
 		return err
-	} else if err != nil {
+	}
+
+	// A batch whose first reply came meanwhile sends its last message after this one's first.
+	s.othersOpen = int(o.b.begunBatches.Load() - begunBefore)
+	isRefused := errors.As(err, new(*refusedBatch))
+	if err == nil || isRefused {
+		s.slot.Answered(began)
+	}
+
+	denied, ok := errors.AsType[*PermissionError](err)
+	isDenied := ok && !denied.Subscribe
+	o.open = !isRefused && !isDenied
+	if err != nil {
 		return o.notStored(err)
 	}
+	o.b.begunBatches.Add(1)
+
 	for _, m := range o.msgs[1 : n-1] {
 		if err := o.send(ctx, m); err != nil {
 			return err
@@ -273,10 +314,20 @@ func (o *batchAttempt) notStored(err error) error {
 // commit sends the last message and waits for the batch's acknowledgement.
 func (o *batchAttempt) commit(ctx context.Context) (uint64, error) {
 	seq, sent, err := o.request(ctx, len(o.msgs))
+	if sent && !o.staysOpenAfter(err) {
+		o.open = false
+	}
 	if err == nil || !sent || errors.As(err, new(*refusedBatch)) {
 		return seq, err
 	}
 	return 0, outcomeUnknown(o.ops, err)
+}
+
+// staysOpenAfter reports whether err is a refusal that the server gives before it looks at the batch. One replica can
+// also reach the account's limit halfway through a commit, and then needs the batch to complete it after a restart.
+func (o *batchAttempt) staysOpenAfter(err error) bool {
+	code := jsclient.Code(err)
+	return code == jsclient.CodeMessageTooLarge || (code == jsclient.CodeAccountFull && o.b.api.Reach.IsReplicated())
 }
 
 // answer reads replies up to that of message number until, or the first error. A staged message gets an empty reply.

@@ -29,7 +29,9 @@ func (b *Bucket) writeFencedCAS(ctx context.Context, name string, op kv.BatchOp,
 	if err != nil {
 		return kv.Version{}, fmt.Errorf("%s: %w", name, err)
 	}
-	v, again, err := b.writeAtTail(bounded, name, op, fence)
+	slot := b.tail.conditional.For(1)
+	defer slot.Finish(bounded)
+	v, again, err := b.writeAtTail(bounded, name, op, fence, slot)
 	if !again {
 		return v, err
 	}
@@ -46,7 +48,9 @@ func (b *Bucket) writeFencedCAS(ctx context.Context, name string, op kv.BatchOp,
 
 // writeAtTail tries the write with an expected last stream sequence. again is true if nothing was stored and no
 // precondition is known to have failed.
-func (b *Bucket) writeAtTail(ctx context.Context, name string, op kv.BatchOp, fence uint64) (_ kv.Version, again bool, _ error) {
+func (b *Bucket) writeAtTail(
+	ctx context.Context, name string, op kv.BatchOp, fence uint64, slot *bucket.Slot,
+) (_ kv.Version, again bool, _ error) {
 	if fence == noRecord {
 		return kv.Version{}, true, nil
 	}
@@ -69,13 +73,12 @@ func (b *Bucket) writeAtTail(ctx context.Context, name string, op kv.BatchOp, fe
 	c.guard(b, op)
 
 	// A write that does not know the tail keeps its slot during the proof. So a backlog waits for a few proofs.
-	slot := &tailSlot{tail: &b.tail}
-	defer slot.release()
+	defer slot.Release()
 	missed := false
 	for attempt := range followTries {
 		var conflict error
 		if missed { // this key or another was written
-			slot.release()
+			slot.Release()
 			s.expect, conflict = b.recheckKey(ctx, op.Key, s.decide, s.expect)
 		}
 		if attempt > 0 { // the proof finds the tail, and keeps a writer that is locked out from getting a conflict
@@ -96,7 +99,7 @@ func (b *Bucket) writeAtTail(ctx context.Context, name string, op kv.BatchOp, fe
 		case missed, errors.Is(err, errTailUnknown):
 		case leaderless(err): // the proof of the next attempt waits for the stream
 		case errors.Is(err, kv.ErrOutcomeUnknown) && replyIsLost(err):
-			slot.release()
+			slot.Release()
 			c.lost, c.failure = err, err
 			v, err := b.complete(ctx, c, s, c.step(bucket.Lost{Expected: s.expect}))
 			return v, false, err
@@ -113,7 +116,7 @@ type tailWrite struct {
 	fence uint64
 }
 
-func (s tailWrite) publish(ctx context.Context, c *call, slot *tailSlot) (uint64, error) {
+func (s tailWrite) publish(ctx context.Context, c *call, slot *bucket.Slot) (uint64, error) {
 	h := fenceCheck{}.header(s.b, c.identify(s.header), s.expect)
 	return s.b.publishAtTail(ctx, c, s.b.message(c.key, s.value, h), s.fence, slot)
 }
@@ -127,8 +130,8 @@ func (s tailWrite) attempt(ctx context.Context, c *call) (seq uint64, r bucket.R
 		return 0, r, fmt.Errorf("%s: %w", c.op, err)
 	}
 
-	slot := &tailSlot{tail: &s.b.tail}
-	defer slot.release()
+	slot := s.b.tail.conditional.For(1)
+	defer slot.Finish(ctx)
 	if seq, err = s.publish(ctx, c, slot); err == nil {
 		return seq, r, nil
 	}

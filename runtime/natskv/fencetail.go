@@ -41,7 +41,7 @@ var errTailUnknown = errors.New("the bucket's last revision is not known")
 
 // tail predicts the last revision of a stream from the fenced writes that this process sends.
 type tail struct {
-	conditional chan struct{} // has an element for each conditional write in flight
+	conditional bucket.Slots // limits the conditional writes in flight
 
 	mu      sync.Mutex         // is held while a message is sent
 	known   protocol.FenceTail // the last acknowledged write
@@ -71,42 +71,21 @@ func (b *Bucket) publishUnder(ctx context.Context, c *call, msg *nats.Msg, fence
 	return b.publishIn(ctx, c, msg, &place{fence: fence})
 }
 
-// tailSlot is one write's claim to be among the maxAtTail in flight.
-type tailSlot struct {
-	tail *tail
-	held bool
-}
-
-// acquire waits for the slot, unless it is held.
-func (s *tailSlot) acquire(ctx context.Context) error {
-	if s.held {
-		return nil
-	}
-	select {
-	case s.tail.conditional <- struct{}{}:
-		s.held = true
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
-func (s *tailSlot) release() {
-	if s.held {
-		s.held = false
-		<-s.tail.conditional
-	}
-}
-
 // publishAtTail is publish for a message that checks its own key. It adds the expected last revision. The caller must
 // release the slot.
 func (b *Bucket) publishAtTail(
-	ctx context.Context, c *call, msg *nats.Msg, fence uint64, slot *tailSlot,
+	ctx context.Context, c *call, msg *nats.Msg, fence uint64, slot *bucket.Slot,
 ) (uint64, error) {
-	if err := slot.acquire(ctx); err != nil {
+	if err := slot.Acquire(ctx); err != nil {
 		return 0, b.api.WithDialFailure(err)
 	}
-	return b.publishIn(ctx, c, msg, &place{fence: fence, conditional: true})
+
+	sent := time.Now()
+	seq, err := b.publishIn(ctx, c, msg, &place{fence: fence, conditional: true})
+	if err == nil || missesTail(err) {
+		slot.Answered(sent)
+	}
+	return seq, err
 }
 
 func (b *Bucket) publishIn(ctx context.Context, c *call, msg *nats.Msg, p *place) (uint64, error) {

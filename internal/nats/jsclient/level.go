@@ -75,3 +75,9 @@ func versionAtLeast(version string, least ...int) bool {
 func ServerDeduplicates(c *jetstream.StreamConfig) bool {
 	return versionAtLeast(c.Metadata[MetaVersion], 2, 12, 1)
 }
+
+// ReportsTooManyBatches reports whether the stream's leader is known to use CodeTooManyBatches. nats-server 2.12
+// returns CodeBatchIncomplete instead.
+func ReportsTooManyBatches(c *jetstream.StreamConfig) bool {
+	return versionAtLeast(c.Metadata[MetaVersion], 2, 14, 0)
+}

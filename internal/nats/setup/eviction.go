@@ -15,7 +15,7 @@ const (
 	ttlsText    = "allows TTLs, so a node that starts after an overwrite or a delete reports that rows may be missing"
 	dropExpired = "in the proto file, give each table that is not for sessions " +
 		"on_age_out: ON_AGE_OUT_DROP, which removes only expired rows"
-	ttlsHint    = dropExpired + "; or, to keep those, run nodes with fold.Artifacts from before the first write"
+	ttlsHint = dropExpired + "; or, to keep those, run nodes with fold.Artifacts from before the first write"
 )
 
 // hidesEvictions reports whether the change of one setting ends the eviction of a bucket that may have evicted values.

@@ -24,6 +24,7 @@ const newestPerWaste = 8
 type Slots struct {
 	mu          sync.Mutex
 	limit, held int
+	reserved    int       // slots of writes that have returned; see Reserve
 	waiting     list.List // of *Slot, the oldest first
 	newestFirst int       // the number of slots that go to the back of the queue next
 	roundTrip   roundTrip // since the slots were last all free
@@ -37,11 +38,28 @@ func (q *Slots) SetLimit(n int) {
 	q.dispatch()
 }
 
-// InUse reports whether any slot is held.
+// InUse reports whether any slot is held, or all are reserved.
 func (q *Slots) InUse() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.held > 0
+	return q.held > 0 || !q.hasRoom()
+}
+
+func (q *Slots) hasRoom() bool { return q.held+q.reserved < q.limit }
+
+// Reserve takes a slot for the work that a write has left on the server. It does not wait, and may exceed the limit.
+// Call release once.
+func (q *Slots) Reserve() (release func()) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.reserved++
+
+	return func() {
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		q.reserved--
+		q.dispatch()
+	}
 }
 
 // For returns the slot of a write that takes this many round trips. It is not yet held. Call [Slot.Finish] when the
@@ -50,7 +68,7 @@ func (q *Slots) For(trips int) *Slot { return &Slot{q: q, trips: trips} }
 
 // dispatch gives the free slots to waiting writes, and turns away those that can't finish.
 func (q *Slots) dispatch() {
-	for q.held < q.limit && q.waiting.Len() > 0 {
+	for q.hasRoom() && q.waiting.Len() > 0 {
 		next := q.waiting.Front()
 		overtakes := q.newestFirst > 0 && !next.Value.(*Slot).wasHeld
 		if overtakes {
@@ -103,7 +121,7 @@ func (s *Slot) Acquire(ctx context.Context) error {
 	switch {
 	case s.held:
 		s.tooLate = !s.hasTime(0)
-	case q.held < q.limit:
+	case q.hasRoom():
 		s.take()
 	default:
 		s.wait(ctx)

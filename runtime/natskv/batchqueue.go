@@ -3,6 +3,10 @@ package natskv
 import (
 	"context"
 	"fmt"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/nats/jsclient"
@@ -14,6 +18,9 @@ import (
 
 // defaultOpenBatches limits the batches that have left the queue, and have not yet sent their last message.
 const defaultOpenBatches = 40
+
+// dropWait limits how long an abandoned batch takes up a slot, since the server's reply may be lost.
+const dropWait = 2 * time.Second
 
 // openBatchLimit returns the number of slots for a process that had this many open batches when one was refused. It
 // leaves a fifth to other clients. The count is rough, so it must be well above the server's default to matter.
@@ -39,6 +46,28 @@ func (b *Bucket) incompleteMeansNoRoom(ctx context.Context) bool {
 	}
 	info, err := b.stream.ReadSettings(ctx)
 	return err == nil && !jsclient.ReportsTooManyBatches(&info.Config)
+}
+
+// reserveUntilDropped counts an abandoned batch as open until the stream has refused a copy of its closing message.
+//
+// One replica with file storage creates and syncs files for each batch. Callers that give up early never reach the
+// server's limit, so they could otherwise pile up any amount of that work ahead of all other writes.
+func (b *Bucket) reserveUntilDropped(ctx context.Context, closing *nats.Msg) {
+	config := &b.stream.Settings.Load().Config
+	if config.Replicas > 1 || config.Storage != jetstream.FileStorage {
+		return
+	}
+
+	release := b.openBatches.Reserve()
+	go func() {
+		defer release()
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), dropWait)
+		defer cancel()
+		ctx, stop := b.api.WhileConnected(ctx)
+		defer stop()
+
+		_, _ = b.api.Conn.RequestMsgWithContext(ctx, closing) // any outcome frees the slot
+	}()
 }
 
 // awaitSlot waits for a slot if batches are queuing. A fence record goes ahead, since an election may depend on it.

@@ -57,6 +57,7 @@ func (b *Bucket) publishBatch(ctx, lookup context.Context, s *batchWrite) (last 
 			return 0, fmt.Errorf("nothing stored: %w", err)
 		}
 	}
+	caller := ctx
 	ctx, stop := b.api.WhileConnected(ctx)
 	defer stop()
 	ctx, stop = b.stream.WhileLeading(ctx, s.call.repeatsUntil())
@@ -78,7 +79,7 @@ func (b *Bucket) publishBatch(ctx, lookup context.Context, s *batchWrite) (last 
 	if err := b.checkInTime(ctx); err != nil {
 		return 0, err
 	}
-	defer o.abandon()
+	defer o.abandon(caller)
 	if err := o.begin(ctx, s); err != nil {
 		return 0, err
 	}
@@ -120,7 +121,7 @@ func (b *Bucket) publishBatch(ctx, lookup context.Context, s *batchWrite) (last 
 // A gap in the batch's sequence does that. The message has the subject of the first, so it takes the same route and
 // needs the same permission. A stream with batches turned off refuses it. So does a server that ignores the batch
 // headers, since no stream can have the name that it expects.
-func (o *batchAttempt) abandon() {
+func (o *batchAttempt) abandon(caller context.Context) {
 	if !o.open {
 		return
 	}
@@ -130,7 +131,11 @@ func (o *batchAttempt) abandon() {
 		kvstream.HeaderBatchSeq: {strconv.Itoa(len(o.msgs) + 2)},
 		nats.ExpectedStreamHdr:  {"."},
 	}
-	_ = o.b.api.Conn.PublishMsg(&nats.Msg{Subject: o.msgs[0].Subject, Header: h}) // or else the batch expires
+	closing := &nats.Msg{Subject: o.msgs[0].Subject, Header: h}
+	err := o.b.api.Conn.PublishMsg(closing) // if that fails, the batch expires
+	if err == nil && caller.Err() != nil {
+		o.b.reserveUntilDropped(caller, closing)
+	}
 }
 
 // build creates all messages up front, so that nothing is sent if one is too large.

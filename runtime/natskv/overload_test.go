@@ -154,6 +154,31 @@ func TestAFailedBatchIsClosed(t *testing.T) {
 	}
 }
 
+func TestAbandonedBatchesDoNotPileUpOnTheServer(t *testing.T) {
+	natstest.Virtual(t, func(t *testing.T) {
+		s := newBusyService(t, jetstream.FileStorage)
+		before := testkit.Value(s.WriteBatch(t.Context(), puts("x", "y"))).Seq()
+		dropped := testkit.Value(s.near.nc.SubscribeSync("$JS.EVENT.ADVISORY.STREAM.BATCH_ABANDONED.>"))
+		s.delay.Store(int64(peakTrip))
+
+		for range 100 { // all give up before the first reply
+			ctx, cancel := context.WithTimeout(t.Context(), peakTrip/200)
+			_, err := s.WriteBatch(ctx, puts("a", "b"))
+			cancel()
+			wantErr(t, err, context.DeadlineExceeded)
+		}
+
+		ctx, cancel := context.WithTimeout(t.Context(), 4*peakTrip)
+		defer cancel()
+		if v, err := s.WriteBatch(ctx, puts("x", "y")); err != nil || v.Seq() != before+2 {
+			t.Errorf("the next batch: got %v and %v, want revision %d", v, err, before+2)
+		}
+		if got, _, _ := dropped.Pending(); got != 40 {
+			t.Errorf("the server has staged and dropped %d batches, want 40", got)
+		}
+	})
+}
+
 func TestABatchThatCannotBeStagedFails(t *testing.T) {
 	natstest.Virtual(t, func(t *testing.T) {
 		p := newProxy(t, newRig(t, natskv.BucketConfig{}))

@@ -35,8 +35,9 @@ type busyService struct {
 	fenceReads, infos, proofs, batches atomic.Int64
 }
 
-func newBusyService(t *testing.T, storage jetstream.StorageType) *busyService {
-	s := &busyService{t: t, near: newRig(t, natskv.BucketConfig{Storage: storage, MessageTTL: natskv.Required})}
+func newBusyService(t *testing.T, storage jetstream.StorageType, options ...natstest.Options) *busyService {
+	config := natskv.BucketConfig{Storage: storage, MessageTTL: natskv.Required}
+	s := &busyService{t: t, near: newRig(t, config, options...)}
 	s.delay.Store(int64(roundTrip))
 
 	type upload struct {

@@ -35,7 +35,9 @@ func openBatchLimit(open int) int {
 func (s *batchWrite) noteNoRoom() {
 	s.foundNoRoom = true
 	s.call.refused = 0
-	s.b.openBatches.SetLimit(openBatchLimit(s.othersOpen))
+	if s.call.rest > 0 { // a batch of one message has not counted the others
+		s.b.openBatches.SetLimit(openBatchLimit(s.othersOpen))
+	}
 }
 
 // incompleteMeansNoRoom reports whether the stream leader may refuse a first message as "incomplete" because it has too

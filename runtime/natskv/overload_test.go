@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
@@ -102,6 +103,27 @@ func TestOverloadFailsOnlyTheExcess(t *testing.T) {
 			s.peak(kvstream.MaxReads, cancels, func(ctx context.Context, _ string) error {
 				_, err := s.FenceRecord(ctx)
 				return err
+			})
+		})
+	}
+}
+
+// The burst needs 15 round trips with the server's default limit, and 4 with a limit of 200.
+func TestABurstThatFitsItsDeadlineIsStored(t *testing.T) {
+	for limit, trips := range map[int]time.Duration{50: 18, 200: 8} {
+		t.Run(fmt.Sprint("limit ", limit), func(t *testing.T) {
+			natstest.Virtual(t, func(t *testing.T) {
+				tune := func(o *server.Options) { o.JetStreamLimits.MaxBatchInflightPerStream = limit }
+				s := newBusyService(t, jetstream.MemoryStorage, natstest.Options{Tune: tune})
+				s.delay.Store(int64(peakTrip))
+
+				s.run(peakTrip, func() {}, func(ctx context.Context, key string) error {
+					ctx, cancel := context.WithTimeout(ctx, trips*peakTrip)
+					defer cancel()
+
+					_, err := s.WriteBatch(ctx, puts(key+".a", key+".b"))
+					return err
+				})
 			})
 		})
 	}

@@ -18,6 +18,7 @@ import (
 	"strconv"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"github.com/nats-io/nats.go"
 
@@ -273,6 +274,9 @@ func newTransport() *http.Transport {
 	t := http.DefaultTransport.(*http.Transport).Clone()
 	t.Proxy = nil               // ignore proxy environment variables
 	t.DisableCompression = true // only the client asks for gzip, so a response keeps its length and its ETag
-	t.MaxIdleConns, t.MaxIdleConnsPerHost = 4096, 64
+	t.MaxIdleConns, t.MaxIdleConnsPerHost = 4096, 1024
+
+	// Close an idle connection before its origin does. A POST that crosses the origin's close is not safe to repeat.
+	t.IdleConnTimeout = 800 * time.Millisecond
 	return t
 }

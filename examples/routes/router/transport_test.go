@@ -34,6 +34,27 @@ func TestASlowResponseIsNotCutOff(t *testing.T) {
 	})
 }
 
+func TestAnIdleConnectionClosesBeforeItsOriginsTimeout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		near, far := net.Pipe()
+		defer far.Close()
+		go func() {
+			_, _ = http.ReadRequest(bufio.NewReader(far))
+			_, _ = io.WriteString(far, "HTTP/1.1 204 No Content\r\n\r\n")
+		}()
+		transport := newTransport()
+		transport.DialContext = func(context.Context, string, string) (net.Conn, error) { return near, nil }
+		res, err := (&http.Client{Transport: transport}).Get("http://origin.example/")
+		testkit.Must(t, err)
+		_ = res.Body.Close()
+
+		testkit.Must(t, far.SetReadDeadline(time.Now().Add(time.Second)))
+		if _, err := far.Read(make([]byte, 1)); err != io.EOF {
+			t.Errorf("the origin's read ends with %v, want EOF", err)
+		}
+	})
+}
+
 func TestAnOriginsResetBreaksItsResponseOff(t *testing.T) {
 	begun, begin := context.WithCancel(t.Context())
 	origin := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

@@ -3,19 +3,26 @@ package main
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
 	"math/rand/v2"
 	"net"
 	"net/http"
-	"sync"
+	"net/http/httputil"
 	"time"
 
 	"github.com/hashicorp/yamux"
 )
 
-const dialTimeout = 30 * time.Second
+const (
+	dialTimeout = 30 * time.Second
+
+	// maxOriginIdle makes the agent close an idle connection before the service does, which may be after one second.
+	// A POST that crosses the service's close would fail, and is not safe to repeat.
+	maxOriginIdle = 800 * time.Millisecond
+)
 
 // An agent runs beside a service that the router can't reach. It listens on no port.
 type agent struct {
@@ -74,38 +81,52 @@ func (a agent) dial(ctx context.Context) (*yamux.Session, error) {
 	return newSession(conn, yamux.Server)
 }
 
-// serve takes the streams that the router opens. It returns why the tunnel has ended.
+// serve forwards the router's requests to the service. It returns why the tunnel has ended.
+//
+// The agent keeps the connections to the service, because the router would learn too late that one has closed.
 func (a agent) serve(ctx context.Context, session *yamux.Session) error {
-	var streams sync.WaitGroup
-	defer streams.Wait()
 	ctx, hangUp := context.WithCancel(ctx)
 	defer hangUp()
 	context.AfterFunc(ctx, func() { _ = session.Close() })
-	for {
-		stream, err := session.AcceptStream()
-		if err != nil {
-			return fmt.Errorf("the tunnel has closed: %w", err)
-		}
-		streams.Go(func() { a.carry(ctx, stream) })
+
+	server := &http.Server{ // without timeouts, since only the router may close an idle stream
+		Handler:     newProxy(a.dialOrigin, maxOriginIdle, keepXForwarded),
+		BaseContext: func(net.Listener) context.Context { return ctx },
+		Protocols:   serverProtocols(),
+		// All gRPC calls fit into their connection's window, so a stalled one does not hold up the others.
+		HTTP2: &http.HTTP2Config{
+			MaxConcurrentStreams:          100,
+			MaxReceiveBufferPerStream:     streamWindow,
+			MaxReceiveBufferPerConnection: 100 * streamWindow,
+		},
+	}
+	return server.Serve(streamListener{session})
+}
+
+// keepXForwarded passes on the headers that the router has set.
+func keepXForwarded(r *httputil.ProxyRequest) {
+	for _, name := range []string{"X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto"} {
+		r.Out.Header[name] = r.In.Header[name]
 	}
 }
 
-// carry copies bytes between a stream and the origin, until one of them hangs up or ctx ends.
-func (a agent) carry(ctx context.Context, stream net.Conn) {
-	defer stream.Close()
+func (a agent) dialOrigin(ctx context.Context) (net.Conn, error) {
 	dialer := net.Dialer{Timeout: dialTimeout}
-	origin, err := dialer.DialContext(ctx, "tcp", a.origin)
+	conn, err := dialer.DialContext(ctx, "tcp", a.origin)
 	if err != nil {
-		slog.Warn("the origin does not answer", "host", a.host, "err", err)
-		return
+		return nil, err
 	}
-	stop := context.AfterFunc(ctx, func() { _ = origin.Close() }) // ends a write that the origin does not read
-	defer stop()
-	go func() {
-		sendChunks(stream, origin)
-		_ = stream.Close() // the router then hangs up too
-	}()
-	_, _ = io.Copy(origin, stream)
-	_, _ = io.Copy(io.Discard, stream) // the origin may have refused an upload, and its answer must still get through
-	_ = origin.Close()
+	return originConn{conn}, nil
+}
+
+// An originConn leaves it to Read to report that the service has hung up. The service may have refused an upload, and
+// its answer must still get through.
+type originConn struct{ net.Conn }
+
+func (c originConn) Write(p []byte) (int, error) {
+	n, err := c.Conn.Write(p)
+	if errors.Is(err, net.ErrClosed) { // by the agent itself
+		return n, err
+	}
+	return len(p), nil
 }

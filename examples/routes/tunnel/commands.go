@@ -45,7 +45,7 @@ func runRouter(ctx context.Context, args []string, out io.Writer) error {
 	server := flags.String("server", "", "`URL` of NATS (default $NATS_URL, or "+nats.DefaultURL+")")
 	listen := flags.String("listen", "127.0.0.1:8080", "`address` for requests and for agents")
 	dir := flags.String("data", "data", "`directory` for this router's copy of the routes")
-	name := flags.String("name", "", "unique `name` of this router (default the machine's)")
+	name := flags.String("name", "", "unique `name` of this router (default the machine's, so a second one needs it)")
 	if flags.Parse(args) != nil || flags.NArg() > 0 {
 		return errors.New("router takes only flags; see `router --help`")
 	}
@@ -91,6 +91,7 @@ func runAgent(ctx context.Context, args []string) error {
 func serve(ctx context.Context, listener net.Listener, handler http.Handler) error {
 	server := &http.Server{
 		Handler:           handler,
+		Protocols:         serverProtocols(),
 		ReadHeaderTimeout: 30 * time.Second,
 		IdleTimeout:       2 * time.Minute,
 		BaseContext:       func(net.Listener) context.Context { return ctx }, // ends the tunnels too

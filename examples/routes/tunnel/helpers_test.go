@@ -27,7 +27,7 @@ const (
 	patience = 2 * time.Minute
 )
 
-// A site is a router on tables in memory. It starts with a route for shop, whose token is "old".
+// A site is a router on a bucket in memory. It starts with a route for shop, whose token is "old".
 type site struct {
 	router
 	db  *database
@@ -39,11 +39,15 @@ func newSite(t *testing.T) *site { return newSiteWith(t, func() {}) }
 // newSiteWith calls beforeCommit between each call of the router's hook and its commit.
 func newSiteWith(t *testing.T, beforeCommit func()) *site {
 	s := new(site)
-	s.db = foldtest.Open(t, ingressv1fold.Ingress, fold.Follow(func(ctx context.Context, c fold.Changes) error {
-		defer beforeCommit()
-		return s.apply(ctx, c)
-	}, ingressv1fold.RouteDesc))
-	s.routes = s.db.Tables.Route.RouteTable
+	afterHook := fold.Follow(func(context.Context, fold.Changes) error {
+		beforeCommit()
+		return nil
+	}, ingressv1fold.RouteDesc)
+	db, err := s.open(bounded(t), nil, t.TempDir(), "test", foldtest.Shared(), afterHook)
+	must(t, err)
+	t.Cleanup(func() { _ = db.Close() })
+
+	s.db = db
 	s.url = "http://" + listen(t, s.ServeHTTP)
 	s.put(t, &ingressv1.Route{Host: shop, TokenSha256: hashOf("old")})
 	return s
@@ -88,7 +92,9 @@ func (s *site) expectRefusal(t *testing.T, host, token, status string) {
 
 // listen serves until the test ends, and returns its address.
 func listen(t *testing.T, handler http.HandlerFunc) string {
-	server := httptest.NewServer(handler)
+	server := httptest.NewUnstartedServer(handler)
+	server.Config.Protocols = serverProtocols()
+	server.Start()
 	t.Cleanup(server.Close)
 	return server.Listener.Addr().String()
 }

@@ -25,12 +25,14 @@ type router struct {
 type database = fold.DB[ingressv1fold.IngressTables]
 
 // Step 2: embed the table in the router. Once dir has the rows, this works while NATS is down.
-func (r *router) open(ctx context.Context, nc *nats.Conn, dir, name string) (*database, error) {
-	db, err := fold.Open(ctx, nc, dir, ingressv1fold.Ingress,
+// The tests pass more options.
+func (r *router) open(ctx context.Context, nc *nats.Conn, dir, name string, more ...fold.Option) (*database, error) {
+	options := []fold.Option{
 		fold.Follow(r.apply, ingressv1fold.RouteDesc),
-		fold.CreateBucket(fold.BucketConfig{}),
-		fold.Join(name, nil), // so that fold put --wait waits for this router
-	)
+		fold.CreateBucket(fold.BucketConfig{}), // on a cluster, set Replicas: 3
+		fold.Join(name, nil),                   // so that fold put --wait waits for this router
+	}
+	db, err := fold.Open(ctx, nc, dir, ingressv1fold.Ingress, append(options, more...)...)
 	if err != nil {
 		return nil, err
 	}
@@ -49,6 +51,7 @@ func (r *router) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	}
 	switch {
 	case err != nil:
+		logFailure(req, err.Error())
 		http.Error(w, "can't look up this host", http.StatusInternalServerError)
 	case !found:
 		http.Error(w, "no route for this host", http.StatusNotFound)

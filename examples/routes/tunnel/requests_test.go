@@ -26,7 +26,7 @@ func TestRequestsShareOneTunnel(t *testing.T) {
 	var requests sync.WaitGroup
 	for i := range 8 {
 		requests.Go(func() {
-			body := strings.Repeat(fmt.Sprint(i), 1<<20) // more than a stream's window
+			body := strings.Repeat(fmt.Sprint(i), streamWindow+1)
 			want := "200 POST shop.example/a%2Fb?c=d 127.0.0.1 " + hashOf(body)
 			if got := answer(send(t, http.MethodPost, s.url+"/a%2Fb?c=d", shop, strings.NewReader(body))); got != want {
 				t.Errorf("got %q, want %q", got, want)

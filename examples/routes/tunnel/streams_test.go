@@ -48,6 +48,7 @@ func TestAnAgentLeavesAnOriginThatDoesNotRead(t *testing.T) {
 
 	stream, err := routerEnd.Open()
 	must(t, err)
+	fmt.Fprint(stream, postHead+"Content-Length: 1000000000000\r\n\r\n")
 	for block := make([]byte, 64<<10); err == nil; { // until every buffer on the way is full
 		must(t, stream.SetWriteDeadline(time.Now().Add(time.Second)))
 		_, err = stream.Write(block)

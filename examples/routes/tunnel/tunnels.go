@@ -4,8 +4,10 @@ import (
 	"context"
 	"crypto/sha256"
 	"crypto/subtle"
+	"encoding/hex"
 	"fmt"
 	"io"
+	"log/slog"
 	"net"
 	"net/http"
 	"net/http/httputil"
@@ -34,11 +36,16 @@ type gate struct {
 
 type tunnel struct {
 	session *yamux.Session
-	proxy   *httputil.ReverseProxy
+	proxy   *proxy
 }
 
 // allowOnly sets the hash of a host's token, and closes the tunnels of the previous one. An empty hash admits nobody.
 func (ts *tunnels) allowOnly(host, hash string) {
+	// fold.Reject would keep the previous row, and so the token that this write was meant to revoke.
+	if hash != "" && !isHash(hash) {
+		slog.Warn("token_sha256 is not a SHA-256 in hex, so the route admits no agent", "host", host)
+	}
+
 	for _, t := range ts.replaceGate(host, strings.ToLower(hash)) {
 		_ = t.session.Close() // this can be slow, so it runs outside the lock that requests need
 	}
@@ -64,12 +71,18 @@ func (ts *tunnels) replaceGate(host, hash string) (revoked []*tunnel) {
 	return revoked
 }
 
+const tokenAsHash = "the route's token_sha256 equals this token, but must be its SHA-256 in hex"
+
 // admit checks an agent's token, and turns its connection into a tunnel. It returns when the tunnel has ended.
 func (ts *tunnels) admit(w http.ResponseWriter, req *http.Request, host string) {
 	ts.mu.RLock()
 	g := ts.gates[host]
 	ts.mu.RUnlock()
 	token, ok := strings.CutPrefix(req.Header.Get("Authorization"), "Bearer ")
+	if g != nil && subtle.ConstantTimeCompare([]byte(strings.ToLower(token)), []byte(g.hash)) == 1 {
+		http.Error(w, tokenAsHash, http.StatusForbidden)
+		return
+	}
 	if !ok || g == nil || subtle.ConstantTimeCompare([]byte(hashOf(token)), []byte(g.hash)) != 1 {
 		http.Error(w, "wrong token for this host", http.StatusForbidden)
 		return
@@ -88,6 +101,8 @@ func (ts *tunnels) admit(w http.ResponseWriter, req *http.Request, host string) 
 	defer ts.remove(g, t)
 	select {
 	case <-t.session.CloseChan():
+		_, reason := t.session.Accept() // a closed session returns what has ended it
+		slog.Info("a tunnel has closed", "host", host, "reason", reason)
 	case <-req.Context().Done():
 	}
 }
@@ -123,13 +138,9 @@ func (ts *tunnels) newest(host string) *tunnel {
 func (ts *tunnels) forward(w http.ResponseWriter, req *http.Request, host string) {
 	t := ts.newest(host)
 	if t == nil {
+		logFailure(req, "no agent is connected")
 		http.Error(w, "no agent is connected", http.StatusServiceUnavailable)
 		return
-	}
-	if req.ProtoMajor == 1 && req.ContentLength != 0 {
-		// The service may answer while it reads. It may also leave a part unread, so no request can follow this one.
-		_ = http.NewResponseController(w).EnableFullDuplex()
-		w.Header().Set("Connection", "close")
 	}
 	t.proxy.ServeHTTP(w, req)
 }
@@ -145,19 +156,15 @@ func upgrade(conn net.Conn) (*tunnel, error) {
 	if err != nil {
 		return nil, err
 	}
-	proxy := &httputil.ReverseProxy{
-		Rewrite: func(p *httputil.ProxyRequest) {
-			p.Out.URL.Scheme, p.Out.URL.Host = "http", "agent" // the Host header stays as it was
-			p.Out.URL.RawQuery = p.In.URL.RawQuery             // with the parameters that Go can't parse
-			p.SetXForwarded()
-		},
-		Transport: &http.Transport{
-			DialContext:        func(context.Context, string, string) (net.Conn, error) { return openStream(session) },
-			IdleConnTimeout:    time.Minute,
-			DisableCompression: true,
-		},
-	}
-	return &tunnel{session, proxy}, nil
+
+	// SetXForwarded replaces the visitor's own X-Forwarded-For, which could be forged.
+	dial := func(context.Context) (net.Conn, error) { return openStream(session) }
+	return &tunnel{session, newProxy(dial, time.Minute, (*httputil.ProxyRequest).SetXForwarded)}, nil
+}
+
+func isHash(s string) bool {
+	sum, err := hex.DecodeString(s)
+	return err == nil && len(sum) == sha256.Size
 }
 
 func hashOf(token string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(token))) }

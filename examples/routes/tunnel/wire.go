@@ -18,6 +18,10 @@ const (
 	// Each end sends a ping at this interval, and closes the tunnel once it has received no byte for maxSilence.
 	pingInterval = 2 * time.Second
 	maxSilence   = 10 * time.Second
+
+	// streamWindow is how much a stream may send ahead of its reader. It limits a transfer's rate, and what a slow
+	// visitor holds in the router's memory.
+	streamWindow = 2 << 20
 )
 
 var errSilent = fmt.Errorf("the other end has sent nothing for %v", maxSilence)
@@ -30,6 +34,8 @@ func newSession(
 ) (*yamux.Session, error) {
 	config := yamux.DefaultConfig()
 	config.EnableKeepAlive = false
+	config.LogOutput = io.Discard // it warns of harmless late frames; both ends log the error that ends a session
+	config.MaxStreamWindowSize = streamWindow
 	config.StreamOpenTimeout = 0
 	config.ConnectionWriteTimeout = time.Hour // this one can't be turned off
 	session, err := start(&watchedConn{ReadWriteCloser: conn}, config)
@@ -76,16 +82,40 @@ func (c *watchedConn) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// sendChunks copies the origin's bytes to a stream. It sends the last chunk only if the origin has closed in order.
-// yamux ends every stream with io.EOF, so without chunks a cut response would look complete.
-func sendChunks(stream io.Writer, origin io.Reader) {
-	chunks := httputil.NewChunkedWriter(stream)
-	if _, err := io.Copy(chunks, origin); err == nil {
-		_ = chunks.Close()
+// A streamListener accepts the streams that the router opens.
+type streamListener struct{ *yamux.Session }
+
+func (l streamListener) Accept() (net.Conn, error) {
+	stream, err := l.AcceptStream()
+	if err != nil {
+		return nil, fmt.Errorf("the tunnel has closed: %w", err)
 	}
+	return agentStream{stream}, nil
 }
 
-// A chunkedStream reads what sendChunks has sent. Without the last chunk, it ends with io.ErrUnexpectedEOF.
+// An agentStream is the agent's end of a stream. It writes chunks.
+type agentStream struct{ net.Conn }
+
+func (s agentStream) Read(p []byte) (int, error) {
+	n, err := s.Conn.Read(p)
+	if err == io.EOF {
+		_ = s.Close() // the router has hung up, so a Write must not wait for it to read
+	}
+	return n, err
+}
+
+func (s agentStream) Write(p []byte) (int, error) {
+	if len(p) == 0 {
+		return 0, nil // an empty chunk would end the stream
+	}
+	if _, err := fmt.Fprintf(s.Conn, "%x\r\n%s\r\n", len(p), p); err != nil {
+		return 0, err
+	}
+	return len(p), nil
+}
+
+// A chunkedStream is the router's end of a stream. If it is cut, it ends with io.ErrUnexpectedEOF, where yamux alone
+// would give io.EOF.
 type chunkedStream struct {
 	net.Conn
 	chunks io.Reader

@@ -1,0 +1,126 @@
+package main
+
+import (
+	"context"
+	"io"
+	"log"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/http/httputil"
+	"strings"
+	"sync/atomic"
+	"time"
+)
+
+// A proxy forwards requests over a pool of connections. The router has one for each tunnel, and the agent has one for
+// its service.
+type proxy struct {
+	http1, http2 *http.Transport
+	setHeaders   func(*httputil.ProxyRequest)
+}
+
+func newProxy(
+	dial func(context.Context) (net.Conn, error), maxIdle time.Duration, setHeaders func(*httputil.ProxyRequest),
+) *proxy {
+	http1 := &http.Transport{
+		DialContext:         func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) },
+		IdleConnTimeout:     maxIdle,
+		MaxIdleConnsPerHost: 1024,
+		DisableCompression:  true,
+	}
+
+	http2 := http1.Clone()
+	http2.Protocols = new(http.Protocols)
+	http2.Protocols.SetUnencryptedHTTP2(true)
+	return &proxy{http1, http2, setHeaders}
+}
+
+// transportFor uses HTTP/2 only for gRPC, since many other services don't speak it.
+func (p *proxy) transportFor(req *http.Request) *http.Transport {
+	subtype, isGRPC := strings.CutPrefix(req.Header.Get("Content-Type"), "application/grpc")
+	if req.ProtoMajor == 2 && isGRPC && !strings.HasPrefix(subtype, "-web") {
+		return p.http2
+	}
+	return p.http1
+}
+
+// serverProtocols returns HTTP/1, and HTTP/2 without TLS.
+func serverProtocols() *http.Protocols {
+	protocols := new(http.Protocols)
+	protocols.SetHTTP1(true)
+	protocols.SetUnencryptedHTTP2(true)
+	return protocols
+}
+
+func (p *proxy) ServeHTTP(w http.ResponseWriter, req *http.Request) {
+	// The service may answer while it reads. It may then leave a part unread, so no request can follow that one.
+	control := http.NewResponseController(w)
+	_ = control.EnableFullDuplex()
+	var body upload
+	closeIfUnread := func() {
+		if req.ProtoMajor == 1 && req.ContentLength != 0 && !body.ended.Load() {
+			w.Header().Set("Connection", "close")
+		}
+	}
+
+	reverse := httputil.ReverseProxy{
+		Transport: p.transportFor(req),
+		Rewrite: func(r *httputil.ProxyRequest) {
+			r.Out.URL.Scheme, r.Out.URL.Host = "http", "agent" // the Host header stays as it was
+			r.Out.URL.RawQuery = r.In.URL.RawQuery             // with the parameters that Go can't parse
+			r.Out.Header.Del("Expect")                         // this server sends the 100 Continue
+			p.setHeaders(r)
+			if r.Out.Body != nil {
+				body.ReadCloser = r.Out.Body
+				r.Out.Body = &body
+			}
+		},
+		ModifyResponse: func(resp *http.Response) error {
+			if resp.StatusCode == http.StatusBadGateway {
+				logFailure(req, "the next hop answers 502")
+			}
+			closeIfUnread()
+			return nil
+		},
+		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
+			logFailure(req, err.Error())
+			closeIfUnread()
+			w.WriteHeader(http.StatusBadGateway)
+		},
+		ErrorLog: log.New(io.Discard, "", 0), // its line about a cut response names no host
+	}
+
+	complete := false
+	defer func() {
+		if !complete { // ReverseProxy has panicked with http.ErrAbortHandler
+			logFailure(req, "the response broke off")
+			_ = control.Flush() // a client that has got no byte would repeat the request
+		}
+	}()
+	reverse.ServeHTTP(w, req)
+	complete = true
+}
+
+// logFailure logs a failed request, unless its visitor has left.
+func logFailure(req *http.Request, reason string) {
+	if req.Context().Err() == nil {
+		slog.Warn("a request failed", "host", req.Host, "err", reason)
+	}
+}
+
+// An upload is a request's body that records whether it has been read to its end.
+type upload struct {
+	io.ReadCloser
+	ended atomic.Bool
+}
+
+func (u *upload) Read(p []byte) (int, error) {
+	if u.ended.Load() {
+		return 0, io.EOF // the transport may ask again after the body was closed
+	}
+
+	n, err := u.ReadCloser.Read(p)
+	u.ended.Store(err == io.EOF)
+	return n, err
+}

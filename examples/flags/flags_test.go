@@ -22,7 +22,7 @@ const (
 )
 
 func TestOnlyAMissingRowGivesTheDefault(t *testing.T) {
-	db := foldtest.Open(t, flagsv1fold.Flags, fold.Resident(flagsv1fold.FlagDesc))
+	db := foldtest.Open(t, flagsv1fold.Flags, nodeOptions("test")...)
 	check := func(ctx context.Context, when, name, want string) {
 		t.Helper()
 		answer := httptest.NewRecorder()
@@ -46,9 +46,10 @@ func TestOnlyAMissingRowGivesTheDefault(t *testing.T) {
 
 func TestANewPodWaitsWhileAFlagIsRejected(t *testing.T) {
 	bucket := kvtest.NewLog(kvtest.Options{Bucket: "flags"})
-	db := foldtest.Open(t, flagsv1fold.Flags, fold.Resident(flagsv1fold.FlagDesc), func(c *fold.Config) {
+	options := append(nodeOptions("test"), func(c *fold.Config) {
 		c.Buckets = func(string, fold.BucketConfig, bool) (kv.Bucket, error) { return bucket, nil }
 	})
+	db := foldtest.Open(t, flagsv1fold.Flags, options...)
 	if _, err := bucket.Put(t.Context(), "flag.checkout", []byte{0xff}, kv.PutOptions{}); err != nil {
 		t.Fatal(err)
 	}

@@ -1,5 +1,7 @@
 // Flags serves feature flags from memory, and writes no file. It connects to NATS_URL, with the file NATS_CREDS if
 // that is set. fold's docs/guides/stateless.md shows how to copy it, and how to run it on Kubernetes.
+//
+// The bucket must exist. On a cluster, create it with: fold bucket create flags --replicas 3
 package main
 
 import (
@@ -29,6 +31,16 @@ func main() {
 	}
 }
 
+// nodeOptions returns the options with which the program and its tests open the tables.
+func nodeOptions(name string) []fold.Option {
+	return []fold.Option{
+		fold.InMemory(),                     // no directory
+		fold.Resident(flagsv1fold.FlagDesc), // for Peek
+		fold.Join(name, nil),                // for fold wait; "" is the host's or pod's name
+		fold.ForgetAfter(2 * time.Minute),   // a dead pod's name does not come back
+	}
+}
+
 // run opens its ports only once it has the flags. Until then the pod is not ready, and a rollout keeps the old pods.
 func run(ctx context.Context, args []string, out io.Writer) error {
 	fs := flag.NewFlagSet("flags", flag.ExitOnError)
@@ -48,12 +60,7 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 	}
 	defer nc.Close()
 
-	options := []fold.Option{
-		fold.InMemory(),                     // no directory
-		fold.Resident(flagsv1fold.FlagDesc), // for Peek
-		fold.Join(*name, nil),               // for fold wait; "" is the host's or pod's name
-		fold.ForgetAfter(2 * time.Minute),   // a dead pod's name does not come back
-	}
+	options := nodeOptions(*name)
 	if *allowEmpty {
 		options = append(options, fold.AllowEmptyStart())
 	}

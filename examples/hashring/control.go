@@ -10,8 +10,10 @@ import (
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
+	"google.golang.org/protobuf/proto"
 
 	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 
 	ringv1 "github.com/typedfold/fold/examples/hashring/gen/ring/v1"
@@ -28,9 +30,11 @@ func control(ctx context.Context, name string, args []string, stdout, stderr io.
 	server.Flags(fs)
 	fs.Lookup("server").Usage = "NATS `URL` (required)"
 	timeout := fs.Duration("timeout", 10*time.Second, "how long the command may take")
-	weight := uint(1)
+	var weight uint32
+	var config natskv.BucketConfig
 	if name == "join" {
-		fs.UintVar(&weight, "weight", 1, "relative share of requests for each origin; 0 disables the origin but keeps its row")
+		weightFlag(fs, &weight)
+		replicasFlag(fs, &config)
 	}
 	args, err := quickstart.ParseArgs(fs, args)
 	if err != nil {
@@ -38,7 +42,7 @@ func control(ctx context.Context, name string, args []string, stdout, stderr io.
 	}
 	switch {
 	case server.Server == "":
-		return errors.New("--server is required; serve prints the address of its embedded server")
+		return errNoServer
 	case name == "join" && (len(args) < 3 || len(args)%2 == 0):
 		return errors.New("join: want RING ID ADDRESS, and further pairs of ID ADDRESS")
 	case name == "leave" && len(args) < 2:
@@ -46,33 +50,94 @@ func control(ctx context.Context, name string, args []string, stdout, stderr io.
 	}
 	ctx, cancel := context.WithTimeout(ctx, *timeout)
 	defer cancel()
-	return server.Run(ctx, func(nc *nats.Conn, _, _ string) error { return write(ctx, nc, name, args, weight, stdout) })
+	return server.Run(ctx, func(nc *nats.Conn, _, _ string) error {
+		js, err := jetstream.New(nc)
+		if err != nil {
+			return err
+		}
+
+		if name == "leave" {
+			bucket, err := natskv.Bind(ctx, js, ring.Bucket, config)
+			if err != nil {
+				return err
+			}
+			return leave(ctx, bucket, args[0], args[1:], stdout)
+		}
+
+		bucket, err := natskv.Open(ctx, js, ring.Bucket, config)
+		if err != nil {
+			return err
+		}
+		return join(ctx, bucket, args[0], args[1:], weight, stdout)
+	})
 }
 
-func write(ctx context.Context, nc *nats.Conn, name string, args []string, weight uint, stdout io.Writer) error {
-	js, err := jetstream.New(nc)
-	if err != nil {
-		return err
-	}
-	bucket, err := natskv.Open(ctx, js, ring.Bucket, natskv.BucketConfig{})
-	if err != nil {
-		return err
-	}
+// join writes all origins or none. pairs has the ID and the address of each.
+func join(ctx context.Context, bucket kv.Bucket, ringName string, pairs []string, weight uint32, out io.Writer) error {
 	w := ringv1fold.NewOriginWriter(bucket)
-	b := runtime.NewBatch(bucket) // all of them or none
-	ringName, rest := args[0], args[1:]
-	if name == "leave" {
-		for _, id := range rest {
-			w.DeleteIn(b, ringv1fold.OriginKey{Ring: ringName, OriginID: id})
+	b := runtime.NewBatch(bucket)
+	for i := 0; i < len(pairs); i += 2 {
+		origin := &ringv1.Origin{Ring: ringName, OriginId: pairs[i], Address: pairs[i+1], Weight: weight}
+		_, err := checkOrigin(ctx, bucket, ringv1fold.OriginKey{Ring: ringName, OriginID: origin.OriginId})
+		if err != nil && !errors.Is(err, kv.ErrKeyNotFound) {
+			return err
 		}
-	} else {
-		for i := 0; i < len(rest); i += 2 {
-			w.PutIn(b, &ringv1.Origin{Ring: ringName, OriginId: rest[i], Address: rest[i+1], Weight: uint32(min(weight, 1<<16))})
-		}
+		w.PutIn(b, origin)
 	}
+
 	if err := b.Commit(ctx); err != nil {
 		return err
 	}
-	fmt.Fprintf(stdout, "ring %s: %s of %d, at revision %d\n", ringName, name, b.Len(), b.Revision().Seq())
+	fmt.Fprintf(out, "ring %s: join of %d, at revision %d\n", ringName, b.Len(), b.Revision().Seq())
 	return nil
+}
+
+// leave removes all origins or none. It can be repeated, but fails for an ID that the bucket does not know.
+func leave(ctx context.Context, bucket kv.Bucket, ringName string, ids []string, out io.Writer) error {
+	w := ringv1fold.NewOriginWriter(bucket)
+	b := runtime.NewBatch(bucket)
+	for _, id := range ids {
+		key := ringv1fold.OriginKey{Ring: ringName, OriginID: id}
+		hasLeft, err := checkOrigin(ctx, bucket, key)
+		switch {
+		case errors.Is(err, kv.ErrKeyNotFound):
+			return fmt.Errorf("ring %q has no origin %q; nothing was removed", ringName, id)
+		case err != nil:
+			return err
+		case hasLeft:
+			fmt.Fprintf(out, "ring %s: %s has already left\n", ringName, id)
+		default:
+			w.DeleteIn(b, key)
+		}
+	}
+	if b.Len() == 0 {
+		return nil
+	}
+
+	if err := b.Commit(ctx); err != nil {
+		return err
+	}
+	fmt.Fprintf(out, "ring %s: leave of %d, at revision %d\n", ringName, b.Len(), b.Revision().Seq())
+	return nil
+}
+
+// checkOrigin reports whether an origin was deleted, and returns kv.ErrKeyNotFound for an unknown one.
+// It fails for a registered origin: its session would undo a leave, and after a join the row would outlive a crash.
+func checkOrigin(ctx context.Context, bucket kv.Bucket, key ringv1fold.OriginKey) (hasLeft bool, err error) {
+	encoded, err := key.AppendKey(nil)
+	if err != nil {
+		return false, err
+	}
+	entry, err := bucket.Entry(ctx, string(encoded))
+	if err != nil {
+		return false, err
+	}
+
+	var origin ringv1.Origin
+	isRegistered := proto.Unmarshal(entry.Value, &origin) == nil && origin.GetSession() != ""
+	if isRegistered {
+		return false, fmt.Errorf("origin %q of ring %q is registered by a process, so nothing was changed; "+
+			"stop that process, or wait for its TTL if it has died", key.OriginID, key.Ring)
+	}
+	return entry.IsTombstone(), nil
 }

@@ -1,9 +1,10 @@
 // Hashring maps requests to a changing set of origins in a NATS bucket, moving as few requests as
 // possible on each change.
 //
-//	go run ./examples/hashring               serve, with an embedded NATS server and four origins
+//	go run ./examples/hashring   # serve, with an embedded NATS server and four origins
 //	go run ./examples/hashring serve --server nats://host --data ./ring-data
 //	go run ./examples/hashring join --server nats://host cdn o5 10.0.0.5:80
+//	go run ./examples/hashring register --server nats://host cdn o8 10.0.0.8:80
 //
 // See README.md for a tour.
 package main
@@ -22,7 +23,8 @@ import (
 const usage = `usage: hashring [command] [flags] [arguments]
 
   serve                     run the fold and its HTTP API (the default command)
-  join RING ID ADDRESS ...  add origins, or change them: all at once
+  register RING ID ADDRESS  keep an origin in the ring for as long as this process lives
+  join RING ID ADDRESS ...  add origins that stay until they leave, or change them: all at once
   leave RING ID ...         remove origins
 
 Each command has -h. Flags may also follow the arguments. Put -- before arguments that start with a dash.
@@ -55,6 +57,8 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	switch name {
 	case "serve":
 		return serve(ctx, args, stdout, stderr)
+	case "register":
+		return runRegister(ctx, args, stdout, stderr)
 	case "join", "leave":
 		return control(ctx, name, args, stdout, stderr)
 	case "help":

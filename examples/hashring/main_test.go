@@ -13,11 +13,13 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/examples/hashring/ring"
 	"github.com/typedfold/fold/examples/internal/exampletest"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/fleet"
 	"github.com/typedfold/fold/runtime/natskv"
 
 	ringv1 "github.com/typedfold/fold/examples/hashring/gen/ring/v1"
@@ -31,6 +33,15 @@ func startServe(t *testing.T, args ...string) (c *exampletest.Command, addr stri
 	args = append([]string{"serve", "--listen", "127.0.0.1:0"}, args...)
 	c = exampletest.Start(t, func(ctx context.Context, stdout, stderr io.Writer) error { return run(ctx, args, stdout, stderr) })
 	return c, c.Printed(t, regexp.MustCompile(`rings on http://(\S+)\n`))[1]
+}
+
+func startOrigin(t *testing.T, args string) *exampletest.Command {
+	t.Helper()
+	c := exampletest.Start(t, func(ctx context.Context, stdout, stderr io.Writer) error {
+		return run(ctx, strings.Fields(args), stdout, stderr)
+	})
+	c.Printed(t, regexp.MustCompile("is registered by process"))
+	return c
 }
 
 func membersAt(t *testing.T, addr string) map[string]ring.Member {
@@ -66,6 +77,12 @@ func TestReadme(t *testing.T) {
 			}
 		case ours && (args == "" || strings.HasPrefix(args, " serve ")):
 			// The first is what runs here; the second's flags are those of TestServeOnAServerOfItsOwn.
+		case words[0] == "fold": // see TestNodesOfOneHostJoinTheFleet
+		case ours && strings.HasPrefix(args, " register "):
+			origin := startOrigin(t, strings.TrimSuffix(args, "&"))
+			c.Printed(t, regexp.MustCompile("o8 has joined"))
+			testkit.Must(t, origin.End(t))
+			c.Printed(t, regexp.MustCompile("o8 has left"))
 		case ours:
 			if err := run(t.Context(), strings.Fields(args), io.Discard, io.Discard); err != nil {
 				t.Errorf("%s: %v", line, err)
@@ -132,6 +149,83 @@ func TestSeveralAtOnce(t *testing.T) {
 	}
 }
 
+func TestCommandsReportWhatTheyHaveDone(t *testing.T) {
+	url := natstest.New(t).URL()
+	origin := startOrigin(t, "register cdn live a:80 --server "+url)
+
+	for _, c := range []struct {
+		args, want string
+		fails      bool
+	}{
+		{"join cdn o1 a:80 o2 b:80 --weight 100000", "join of 2", false},
+		{"join cdn o2 b:80 --weight 4294967296", "from 0 to 4294967295", true},
+		{"leave cdn o1 02", `no origin "02"`, true},
+		{"leave cnd o1", `ring "cnd" has no origin`, true},
+		{"leave cdn o1 live", "is registered", true},
+		{"join cdn o3 c:80 live b:80", "is registered", true},
+		{"leave cdn o1", "leave of 1", false},
+		{"leave cdn o1", "o1 has already left", false},
+		{"register cdn o4", "want RING ID ADDRESS", true},
+		{"register cdn o4 d:80 --ttl 1s", "1s", true},
+	} {
+		var out strings.Builder
+		err := run(testkit.Context(t), strings.Fields(c.args+" --server "+url), &out, io.Discard)
+		if err != nil {
+			out.WriteString(err.Error())
+		}
+		if failed := err != nil; failed != c.fails || !strings.Contains(out.String(), c.want) {
+			t.Errorf("%s: got %q (failed: %v), want %q (failed: %v)", c.args, &out, failed, c.want, c.fails)
+		}
+	}
+
+	node, addr := startServe(t, "--server", url)
+	if got := membersAt(t, addr); len(got) != 2 || got["o2"].Weight != 100000 || got["live"].Address != "a:80" {
+		t.Errorf("the ring has %v, want o2 with weight 100000, and live at a:80", got)
+	}
+	testkit.Must(t, origin.End(t))
+	testkit.Must(t, node.End(t))
+}
+
+func TestNodesOfOneHostJoinTheFleet(t *testing.T) {
+	srv := natstest.New(t)
+	for range 2 {
+		node, addr := startServe(t, "--server", srv.URL())
+		defer node.End(t)
+		testkit.Eventually(t, "ready", func() bool {
+			code, _ := exampletest.Fetch(t, "http://"+addr+"/readyz", "")
+			return code == 200
+		})
+	}
+
+	nc := testkit.Value(srv.Connect())
+	defer nc.Close()
+	js := testkit.Value(jetstream.New(nc))
+	ctx := testkit.Context(t)
+	report, err := testkit.Value(fleet.Open(ctx, js, ring.Bucket)).WaitAll(ctx)
+	if err != nil || len(report.Applied) != 2 {
+		t.Errorf("the wait returns %+v and %v, want two nodes", report, err)
+	}
+}
+
+func TestANewBucketGetsTheReplicas(t *testing.T) {
+	for _, args := range []string{"serve --listen 127.0.0.1:0", "join cdn o1 a:80", "register cdn o1 a:80"} {
+		srv := natstest.New(t)
+		nc := testkit.Value(srv.Connect())
+		defer nc.Close()
+		requests := testkit.Value(nc.SubscribeSync("$JS.API.STREAM.CREATE.KV_ring"))
+		testkit.Must(t, nc.Flush())
+
+		c := exampletest.Start(t, func(ctx context.Context, stdout, stderr io.Writer) error {
+			return run(ctx, strings.Fields(args+" --replicas 3 --server "+srv.URL()), stdout, stderr)
+		})
+		request := string(testkit.Value(requests.NextMsg(testkit.Patience)).Data)
+		if !strings.Contains(request, `"num_replicas":3`) {
+			t.Errorf("%s creates %s, want 3 replicas", args, request)
+		}
+		_ = c.End(t) // a single server refuses them
+	}
+}
+
 func TestWrongCommands(t *testing.T) {
 	for _, args := range [][]string{
 		{"join", "cdn", "o1", "10.0.0.1:80"}, // which server?
@@ -169,7 +263,7 @@ func TestTheNATSToolOnTheSameBucket(t *testing.T) {
 		t.Fatal(err)
 	}
 	rings := ring.NewRings()
-	f, err := open(ctx, nc, t.TempDir(), rings, quiet)
+	f, err := fold.Open(ctx, nc, t.TempDir(), ringv1fold.Ring, rings.Follow(), fold.Logger(quiet))
 	if err != nil {
 		t.Fatal(err)
 	}

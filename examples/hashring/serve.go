@@ -8,7 +8,10 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net"
 	"net/http"
+	"os"
+	"sync"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -23,6 +26,8 @@ import (
 
 const grace = 10 * time.Second
 
+type database = fold.DB[ringv1fold.RingTables]
+
 func serve(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	server := quickstart.NATS{Name: "hashring"}
 	fs := flag.NewFlagSet("serve", flag.ContinueOnError)
@@ -30,13 +35,35 @@ func serve(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	server.Flags(fs)
 	listen := fs.String("listen", "127.0.0.1:8090", "`address` of the HTTP API")
 	data := fs.String("data", "", "`directory` of the store (default: temporary, removed on exit)")
+	name := fs.String("name", "", "unique `name` of this node in the fleet (default: HOSTNAME-PORT)")
+	var bucket fold.BucketConfig
+	replicasFlag(fs, &bucket)
 	if err := quickstart.ParseFlags(fs, args); err != nil {
 		return err
 	}
 	log := slog.New(slog.NewTextHandler(stderr, nil))
 	return server.Run(ctx, func(nc *nats.Conn, embedded, tmp string) (err error) {
+		srv, err := quickstart.Listen(*listen, log) // not ready until Serve
+		if err != nil {
+			return err
+		}
+		shutDown := sync.OnceValue(func() error { return srv.Shutdown(grace) })
+		defer shutDown()
+
 		rings := ring.NewRings()
-		db, err := open(ctx, nc, cmp.Or(*data, tmp), rings, log)
+		options := []fold.Option{
+			rings.Follow(),
+			fold.CreateBucket(bucket),
+			fold.Logger(log),
+			fold.Join(cmp.Or(*name, defaultName(srv.Addr)), nil), // for fold wait
+			fold.ForgetAfter(2 * time.Minute),                    // so that a dead node does not fail waits for ever
+			fold.StrictReadiness(),                               // not ready without NATS, except for ?stale=ok
+		}
+		if embedded != "" {
+			options = append(options, printChanges(stdout))
+		}
+
+		db, err := fold.Open(ctx, nc, cmp.Or(*data, tmp), ringv1fold.Ring, options...)
 		if err != nil {
 			return err
 		}
@@ -50,25 +77,37 @@ func serve(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 		mux.Handle("/", rings.Handler())
 		mux.Handle("/-/", http.StripPrefix("/-", db.Handler()))
 		mux.Handle("GET /readyz", db.Handler())
-		srv, err := quickstart.Listen(*listen, log, mux)
-		if err != nil {
-			return err
-		}
+		srv.Serve(mux)
 		explain(stdout, srv.Addr, embedded)
 		<-ctx.Done()
-		return srv.Shutdown(grace)
+		return shutDown()
 	})
 }
 
-// open follows the bucket, and keeps the rings up to date.
-func open(ctx context.Context, nc *nats.Conn, dir string, rings *ring.Rings, log *slog.Logger) (*fold.DB[ringv1fold.RingTables], error) {
-	return fold.Open(ctx, nc, dir, ringv1fold.Ring, fold.CreateBucket(fold.BucketConfig{}), fold.Logger(log),
-		fold.Follow(rings.Apply, ringv1fold.OriginDesc),
-		fold.StrictReadiness()) // not ready without NATS, unless the probe asks for ?stale=ok
+// defaultName includes the port, so that several nodes can run on one host.
+func defaultName(addr string) string {
+	host, _ := os.Hostname()
+	_, port, _ := net.SplitHostPort(addr)
+	return host + "-" + port
+}
+
+// printChanges has the demo print the origins that come and go.
+func printChanges(w io.Writer) fold.Option {
+	return fold.Follow(func(_ context.Context, c fold.Changes) error {
+		for _, e := range fold.Events(c, ringv1fold.OriginDesc) {
+			if e.New == nil {
+				fmt.Fprintf(w, "ring %s: %s has left\n", e.Key.Ring, e.Key.OriginID)
+			} else {
+				fmt.Fprintf(w, "ring %s: %s has joined with weight %d\n",
+					e.Key.Ring, e.Key.OriginID, e.New.GetWeight())
+			}
+		}
+		return nil
+	}, ringv1fold.OriginDesc)
 }
 
 // writeSample fills the embedded server's bucket.
-func writeSample(ctx context.Context, db *fold.DB[ringv1fold.RingTables]) error {
+func writeSample(ctx context.Context, db *database) error {
 	b := db.NewBatch()
 	for i := 1; i <= 4; i++ {
 		db.Tables.Origin.CreateIn(b, &ringv1.Origin{Ring: "cdn", OriginId: fmt.Sprintf("o%d", i), Address: fmt.Sprintf("10.0.0.%d:80", i), Weight: 1})
@@ -91,6 +130,10 @@ Try:
   go run ./examples/hashring leave --server %[1]s cdn o2
   go run ./examples/hashring join --server %[1]s --weight 2 cdn o5 10.0.0.5:80
 
-Ctrl-C ends it.
+Register an origin, and kill -9 the process that it names. A few seconds later, the origin leaves the ring:
+
+  go run ./examples/hashring register --server %[1]s --ttl 3s cdn o8 10.0.0.8:80 &
+
+Each change is printed below. Ctrl-C ends the demo.
 `, nats, addr)
 }

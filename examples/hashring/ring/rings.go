@@ -17,7 +17,7 @@ import (
 // Bucket is the logical bucket of the origins, as their schema names it.
 const Bucket = "ring"
 
-// Rings holds a fold's rings by name. Pass its Apply to fold.Follow, then call Get. Reads take no lock.
+// Rings holds a fold's rings by name. Pass the result of Follow to fold.Open, then call Get. Reads take no lock.
 type Rings struct {
 	ringv1fold.UnimplementedOriginHooks // for the callers of deprecated.go
 
@@ -37,6 +37,11 @@ func (r *Rings) Get(name string) *Ring {
 		return ring
 	}
 	return &Ring{}
+}
+
+// Follow returns the option of fold.Open that keeps the rings up to date. It lists the tables that Apply reads.
+func (r *Rings) Follow() fold.Option {
+	return fold.Follow(r.Apply, ringv1fold.OriginDesc)
 }
 
 // Apply is the function for fold.Follow. It gets the stored origins first, and then each change.

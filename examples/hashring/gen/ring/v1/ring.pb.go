@@ -34,7 +34,9 @@ type Origin struct {
 	// Where it listens, as host:port.
 	Address string `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"`
 	// Its share of the keys, in relation to the others; 0 takes it out.
-	Weight        uint32 `protobuf:"varint,4,opt,name=weight,proto3" json:"weight,omitempty"`
+	Weight uint32 `protobuf:"varint,4,opt,name=weight,proto3" json:"weight,omitempty"`
+	// The session that has registered it. If empty, the origin stays until it is deleted.
+	Session       string `protobuf:"bytes,5,opt,name=session,proto3" json:"session,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -97,17 +99,25 @@ func (x *Origin) GetWeight() uint32 {
 	return 0
 }
 
+func (x *Origin) GetSession() string {
+	if x != nil {
+		return x.Session
+	}
+	return ""
+}
+
 var File_ring_v1_ring_proto protoreflect.FileDescriptor
 
 const file_ring_v1_ring_proto_rawDesc = "" +
 	"\n" +
-	"\x12ring/v1/ring.proto\x12\aring.v1\x1a\x15fold/v1/options.proto\"\x8e\x01\n" +
+	"\x12ring/v1/ring.proto\x12\aring.v1\x1a\x15fold/v1/options.proto\"\xb2\x01\n" +
 	"\x06Origin\x12\x12\n" +
 	"\x04ring\x18\x01 \x01(\tR\x04ring\x12\x1b\n" +
 	"\torigin_id\x18\x02 \x01(\tR\boriginId\x12\x18\n" +
 	"\aaddress\x18\x03 \x01(\tR\aaddress\x12\x16\n" +
-	"\x06weight\x18\x04 \x01(\rR\x06weight:!\xca\xc8\xf2\xb7\f\x1b\n" +
-	"\x19origin.{ring}.{origin_id}BL\xca\xc8\xf2\xb7\f\x06\n" +
+	"\x06weight\x18\x04 \x01(\rR\x06weight\x12\x18\n" +
+	"\asession\x18\x05 \x01(\tR\asession:+\xca\xc8\xf2\xb7\f%\n" +
+	"\x19origin.{ring}.{origin_id}\xaa\x01\asessionBL\xca\xc8\xf2\xb7\f\x06\n" +
 	"\x04ringZ>github.com/typedfold/fold/examples/hashring/gen/ring/v1;ringv1b\x06proto3"
 
 var (

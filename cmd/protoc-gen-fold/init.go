@@ -15,13 +15,13 @@ const initUsage = `Usage: protoc-gen-fold init [--bucket NAME --table NAME] [--t
        protoc-gen-fold init --example NAME [DIR [MODULE]]
 
 In a new directory, it writes a schema, a program and buf's files, and generates the code. With --example, they are a
-copy of one of fold's examples, with its tests. It overwrites no file.
+copy of one of fold's examples, with its tests and a README. It overwrites no file.
 
 In a repository that has buf files, it adds the plugin to go.mod, copies or renews fold/v1/options.proto, and prints the
 lines to add to those files. It does not change them. It completes go.sum, lists the modules that fold has raised, and
 compiles your code with them.
 
-  --example NAME   tunnel, a small tunnel router, or flags, a feature flag service
+  --example NAME   tunnel (a small tunnel router), hashring (a hash ring) or flags (a feature flag service)
   --bucket NAME    the NATS bucket, such as flags
   --table NAME     its first table, such as Flag, which gets the fields name and value
   --template FILE  the buf template for the tables, as a path from DIR (default: the one that has protoc-gen-go)

@@ -30,7 +30,7 @@ func TestHelpAndMistakesWriteNothing(t *testing.T) {
 		"init d --table Flag":              "give both names",
 		"init d --bucket a.b --table Flag": `--bucket "a.b"`,
 		"init d --bucket b --table flag":   `--table "flag"`,
-		"init --example d":                 `unknown example "d"; choose one of: flags, tunnel`,
+		"init --example d":                 `unknown example "d"; choose one of: flags, hashring, tunnel`,
 		"init d --example flags --table T": "leave out --bucket, --table and --template",
 		"add-validate":                     "no buf.yaml",
 		"add-validate d":                   "takes no arguments",

@@ -87,16 +87,24 @@ func TestFlagServiceIsCopied(t *testing.T) {
 	}
 }
 
-func TestLargerExamplesAreCopied(t *testing.T) {
+func TestHashRingIsCopied(t *testing.T) {
 	testkit.Long(t)
 	t.Parallel()
-	for _, name := range []string{"routes", "hashring"} {
-		t.Run(name, func(t *testing.T) {
-			steps := copySteps(t, "examples/"+name+"/README.md", 1)
-			steps[0].prints = []string{"The buf files have all that fold needs.", "To declare a table..."}
-			play(t, stableDir(t), append(steps, step{commands: "test -x bin/" + name}))
-		})
-	}
+	steps := copySteps(t, "examples/hashring/README.md", 1)
+	steps[0].prints = []string{"Next, run go test..."}
+	play(t, stableDir(t), append(steps,
+		testCopy,
+		step{commands: "go test -vet=off ./ring >&2"},
+		step{commands: `cmp README.md "$FOLD/examples/hashring/COPY.md"`},
+	))
+}
+
+func TestLargerRouterIsCopied(t *testing.T) {
+	testkit.Long(t)
+	t.Parallel()
+	steps := copySteps(t, "examples/routes/README.md", 1)
+	steps[0].prints = []string{"The buf files have all that fold needs.", "To declare a table..."}
+	play(t, stableDir(t), append(steps, step{commands: "test -x bin/routes"}))
 }
 
 // copySteps returns the blocks of a document's section "Copy it".

@@ -2,6 +2,7 @@ package scaffold
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"go/format"
@@ -9,6 +10,7 @@ import (
 	"maps"
 	"os"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -19,6 +21,9 @@ type example struct {
 	dir       string   // in fold's module
 	schema    string   // in dir
 	generated string   // the folder in dir that buf writes
+	workspace string   // the folder in fold's module that has its buf files, if not dir
+	packages  []string // the folders in dir with further Go files
+	required  string   // a file in dir, without which fold's version of the example is too old to copy
 	omitted   []string // the files in dir that work only in fold's module
 	extras    []string // the files elsewhere in fold's module that go to the top of the copy
 	next      string
@@ -31,7 +36,17 @@ var examples = map[string]example{
 		generated: "internal/gen/flags",
 		omitted:   []string{"deploy_test.go"},
 		extras:    []string{"deploy/kubernetes/flags.yaml"},
-		next:      "Next, run go test . in the copy. fold's docs/guides/stateless.md shows how to run and deploy it.\n",
+		next:      "Next, run go test . in the copy. Its README.md shows how to run it.\n",
+	},
+	"hashring": {
+		dir:       "examples/hashring",
+		schema:    "proto/ring/v1/ring.proto",
+		generated: "gen/ring",
+		workspace: "examples/routes/tunnel",
+		packages:  []string{"ring"},
+		required:  "register.go",
+		omitted:   []string{"main_test.go", "ring/deprecated.go", "ring/deprecated_test.go"},
+		next:      "Next, run go test ./... in the copy, or go run . for a demo with NATS inside.\n",
 	},
 	"tunnel": {
 		dir:       "examples/routes/tunnel",
@@ -40,6 +55,15 @@ var examples = map[string]example{
 		next:      "Next, run go test . in the copy, or go run . for a demo with NATS inside.\n",
 	},
 }
+
+const (
+	readme = "README.md"
+	// readmeSource is the file of an example that becomes its copy's README.
+	readmeSource = "COPY.md"
+)
+
+// deprecatedLine matches a line that an example keeps only for the programs that import it.
+var deprecatedLine = regexp.MustCompile(`(?m)^.*// for the callers of deprecated\.go\s*\n`)
 
 func (n Names) checkExample() error {
 	if _, ok := examples[n.Example]; !ok {
@@ -64,6 +88,14 @@ func (p project) copyExample(e example, importPath string, inModule bool) (next 
 		return "", fmt.Errorf("read the example from %s: %w", source, err)
 	}
 
+	// A new repository often has a README already, which is no reason to refuse it.
+	if text, ok := files[readme]; ok && p.has(readme) {
+		delete(files, readme)
+		if have, _ := os.ReadFile(p.path(readme)); !bytes.Equal(have, text) {
+			fmt.Fprintf(p.log, "keep %s; the example's is %s\n", readme, path.Join(source, e.dir, readmeSource))
+		}
+	}
+
 	if err := p.checkFree(files, e.schema, e.generated); err != nil {
 		return "", err
 	}
@@ -85,25 +117,47 @@ func (p project) copyExample(e example, importPath string, inModule bool) (next 
 	return notes + e.next, nil
 }
 
-// read returns the files of a copy by their paths in it, without the generated code. source is fold's module.
-func (e example) read(source fs.FS, importPath string) (map[string][]byte, error) {
-	// A checkout may also have a binary or a store in the folder.
-	programs, err := fs.Glob(source, e.dir+"/*.go")
-	if err != nil {
-		return nil, err
+// origins maps the path of each file in a copy to its path in source, which is fold's module.
+func (e example) origins(source fs.FS) (map[string]string, error) {
+	has := func(name string) bool {
+		_, err := fs.Stat(source, path.Join(e.dir, name))
+		return !errors.Is(err, fs.ErrNotExist)
 	}
-	if len(programs) == 0 {
-		return nil, fmt.Errorf("this version of fold has no %s; upgrade it", e.dir)
+	if !has(cmp.Or(e.required, "main.go")) {
+		return nil, fmt.Errorf("this version of fold has no %s to copy; upgrade it", e.dir)
 	}
 
-	origins := map[string]string{}
-	for _, name := range []string{"buf.yaml", "buf.gen.yaml", e.schema, "third_party/" + options} {
-		origins[name] = path.Join(e.dir, name)
+	origins := map[string]string{e.schema: path.Join(e.dir, e.schema)}
+	for _, name := range []string{"buf.yaml", "buf.gen.yaml", "third_party/" + options} {
+		origins[name] = path.Join(cmp.Or(e.workspace, e.dir), name)
 	}
-	for _, origin := range slices.Concat(programs, e.extras) {
-		if name := path.Base(origin); !slices.Contains(e.omitted, name) {
-			origins[name] = origin
+	for _, origin := range e.extras {
+		origins[path.Base(origin)] = origin
+	}
+	if has(readmeSource) { // older versions have none
+		origins[readme] = path.Join(e.dir, readmeSource)
+	}
+
+	// A checkout may also have a binary or a store in these folders.
+	for _, folder := range append([]string{"."}, e.packages...) {
+		programs, err := fs.Glob(source, path.Join(e.dir, folder, "*.go"))
+		if err != nil {
+			return nil, err
 		}
+		for _, origin := range programs {
+			if name := path.Join(folder, path.Base(origin)); !slices.Contains(e.omitted, name) {
+				origins[name] = origin
+			}
+		}
+	}
+	return origins, nil
+}
+
+// read returns the files of a copy by their paths in it, without the generated code. source is fold's module.
+func (e example) read(source fs.FS, importPath string) (map[string][]byte, error) {
+	origins, err := e.origins(source)
+	if err != nil {
+		return nil, err
 	}
 
 	files := map[string][]byte{}
@@ -115,6 +169,8 @@ func (e example) read(source fs.FS, importPath string) (map[string][]byte, error
 
 		text = bytes.ReplaceAll(text, []byte(module+"/"+e.dir), []byte(importPath))
 		if path.Ext(name) == ".go" {
+			text = bytes.ReplaceAll(text, []byte("go run ./"+e.dir), []byte("go run ."))
+			text = deprecatedLine.ReplaceAll(text, nil)
 			text, err = format.Source(text) // the new path changes the order of the imports
 			if err != nil {
 				return nil, fmt.Errorf("%s: %w", origin, err)

@@ -25,8 +25,17 @@ func TestCopyOfAnExampleFitsItsModule(t *testing.T) {
 			t.Errorf("%s: the schema is\n%s\nwant it to have %s", name, files[e.schema], want)
 		}
 
+		if len(files[readme]) == 0 {
+			t.Errorf("%s: the copy has no %s", name, readme)
+		}
+
 		tests := 0
 		for file, text := range files {
+			for _, stale := range []string{"go run ./examples", "deprecated.go", "](../"} {
+				if bytes.Contains(text, []byte(stale)) {
+					t.Errorf("%s: %s has %q, which is right only in fold's checkout", name, file, stale)
+				}
+			}
 			if path.Ext(file) != ".go" {
 				continue
 			}
@@ -60,6 +69,7 @@ func TestRefusedExampleWritesNothing(t *testing.T) {
 		want        string
 	}{
 		{has: map[string]string{"main.go": "mine", "flags.yaml": "mine"}, want: "already has flags.yaml, main.go,"},
+		{has: map[string]string{"main.go": "mine", "README.md": "mine"}, want: "already has main.go,"},
 		{has: map[string]string{"lib.go": "mine"}, want: "already has lib.go,"},
 		{has: map[string]string{"internal/gen/flags/v1/flags.pb.go": "mine"}, want: "already has internal/gen/flags,"},
 		{has: map[string]string{".git/HEAD": "", "api/buf.yaml": "version: v2\n"}, want: "has buf files"},

@@ -212,18 +212,18 @@ func findSideFailing(s *inspection) {
 }
 
 func findNotInFleet(s *inspection) {
-	const notJoined = "the node has not joined its fleet: %s"
+	const failed = "the node's heartbeat to its fleet failed: %s"
 	if s.joined() {
 		return
 	}
 	for _, f := range s.Side {
 		if f.Part == failure.Roster {
-			s.add(f.Hint, notJoined, f.Error)
+			s.add(f.Hint, failed, f.Error)
 			return
 		}
 	}
 	if s.Fleet != nil && s.WatchUp {
-		s.add(cmp.Or(s.Fleet.Hint, "the node keeps trying"), notJoined, s.Fleet.Error)
+		s.add(cmp.Or(s.Fleet.Hint, "the node keeps trying"), failed, s.Fleet.Error)
 	}
 }
 

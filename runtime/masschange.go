@@ -179,7 +179,8 @@ func (k *tableSink) warnOfMassChanges() {
 		var s TableStatus
 		t.addChurn(&s)
 		if m := s.MassChange; m != nil && t.churn.changeWarnings.due(m.Last) {
-			k.log.Warn("fold: mass change", "table", t.Name, "overwritten", m.Overwritten, "removed", m.Removed,
+			k.log.Warn("fold: mass change", "table", t.Name,
+				"overwritten_so_far", m.Overwritten, "removed_so_far", m.Removed,
 				"rows", m.Rows, "within", m.Within, "author", m.Author)
 		}
 		if s.MassDelete != nil {
@@ -190,6 +191,6 @@ func (k *tableSink) warnOfMassChanges() {
 
 func (k *tableSink) warnOfMassDelete(t *table, d churn.Delete) {
 	if d.Removed > 0 && t.churn.deleteWarnings.due(d.Last) {
-		k.log.Warn("fold: mass delete", "table", t.Name, "removed", d.Removed, "first_revision", d.FirstRevision)
+		k.log.Warn("fold: mass delete", "table", t.Name, "removed_so_far", d.Removed, "first_revision", d.FirstRevision)
 	}
 }

@@ -148,6 +148,7 @@ func TestMassDelete(t *testing.T) {
 			}
 			if c.mass && c.pause == 0 {
 				out.want(t, 1, "fold: mass delete")
+				out.want(t, 1, "removed_so_far=")
 			}
 		})
 	}

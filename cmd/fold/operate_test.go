@@ -191,7 +191,7 @@ func TestAdoptLog(t *testing.T) {
 		testkit.Must(t, f.Close())
 		w.expect(t, 0, "adopt-log", path, "-y", "--force")
 		restart(runtime.Options{}, nil, "b\n")
-		holdsAll(t, w.expect(t, 0, "status", path), "adopt (log rewound)")
+		holdsAll(t, w.expect(t, 0, "status", path), "lost its latest writes", "replaces the rows")
 
 		w.replace(t)
 		testkit.Must(t, os.WriteFile(repair.PermitPath(path), []byte("damaged"), 0o600))

@@ -21,6 +21,7 @@ import (
 	share "github.com/typedfold/fold/internal/store/progress"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/sys/statuspage"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/foldhttp"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -146,24 +147,47 @@ func (t *target) print(out io.Writer) {
 	_ = w.Flush() // to a buffer
 }
 
-func (t *target) printFold(out io.Writer, f *foldhttp.FoldReport) {
-	now, ready := t.Report.Time, "ready"
-	if f.NotReady != "" {
-		ready = "not ready"
+// stateText describes a fold's state and readiness. It begins with the state's name in the metrics.
+func stateText(state runtime.State, ready bool) string {
+	text := string(state)
+	switch state {
+	case runtime.StateOpening:
+		text += " its watch"
+	case runtime.StateHydrating:
+		text += " (catching up)"
+	case runtime.StateRepairing:
+		text += " its store"
+	case runtime.StateWaiting:
+		text += " to retry its watch"
 	}
+
+	switch live := state == runtime.StateLive; {
+	case live && ready:
+		return text + " and ready"
+	case live:
+		return text + ", but not ready"
+	case ready:
+		return text + "; it stays ready, with rows that may be stale"
+	}
+	return text + ", and is not ready"
+}
+
+func (t *target) printFold(out io.Writer, f *foldhttp.FoldReport) {
+	now := t.Report.Time
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, cli.Cell(fmt.Sprintf("%s: %s is %s for %s, %s", t.Target, f.Name, f.State, elapsed(f.Since, now), ready)))
+	fmt.Fprintln(w, cli.Cell(fmt.Sprintf("%s: %s is %s", t.Target, f.Name, stateText(f.State, f.NotReady == ""))))
 	for _, p := range f.Problems {
 		cli.Line(w, "  problem", p.Text)
 		cli.Line(w, "    hint", p.Hint)
 		cli.Line(w, "    runbook", p.Runbook)
 	}
 	t.printReasons(w, f.Name)
+	cli.Line(w, "  state", fmt.Sprintf("%s for the last %s", f.State, elapsed(f.Since, now)))
 	cli.Line(w, "  process", fmt.Sprintf("%d on %s", t.Report.PID, t.Report.Host))
 	if m := f.Fleet; m != nil {
 		cli.Line(w, "  fleet", fmt.Sprintf("node %s, version %s", m.Name, m.Version))
 	}
-	cli.Line(w, "  revision", fmt.Sprintf("%d of %d, durable %d", f.Applied, f.Head, f.Durable))
+	cli.Line(w, "  revision", fmt.Sprintf("applied up to %d of %d, durable up to %d", f.Applied, f.Head, f.Durable))
 	cli.Line(w, "  behind for", elapsed(f.BehindSince, now))
 	if m := f.Mirror; m.Unchecked != "" && m.Parted == "" {
 		cli.Line(w, "  mirror", "can't be compared with its origin: "+m.Unchecked)
@@ -202,7 +226,10 @@ func (t *target) printFold(out io.Writer, f *foldhttp.FoldReport) {
 		cli.Line(w, "  progress", p.Stage)
 	}
 	if r := f.Repair; r != nil && r.Error == "" {
-		cli.Line(w, "  last repair", fmt.Sprintf("%s (%s) %s ago: %s", r.Plan, r.Cause, elapsed(r.Ended, now), changes(r)))
+		why, how := condition.RepairClauses(r.Cause, r.Plan)
+		cli.Line(w, "  last repair", fmt.Sprintf("%s ago: %s", elapsed(r.Ended, now), changes(r)))
+		cli.Line(w, "    why", why)
+		cli.Line(w, "    how", how)
 	}
 	if e := f.Export; e != nil && !e.Newest.IsZero() {
 		cli.Line(w, "  last export", fmt.Sprintf("%s ago, at revision %d", elapsed(e.Newest, now), e.Revision))

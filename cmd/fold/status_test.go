@@ -103,3 +103,20 @@ func TestStatusOfANodeThatIsStarting(t *testing.T) {
 	testkit.Must(t, s.Close()) // as if it was killed
 	holdsAll(t, run(t, nil, "status", dir).out, ": not running")
 }
+
+func TestStatusSaysWhatReadyMeans(t *testing.T) {
+	for _, c := range []struct {
+		state runtime.State
+		ready bool
+		want  string
+	}{
+		{runtime.StateLive, true, "live and ready"},
+		{runtime.StateLive, false, "live, but not ready"},
+		{runtime.StateStopped, true, "stopped; it stays ready, with rows that may be stale"},
+		{runtime.StateWaiting, false, "waiting to retry its watch, and is not ready"},
+	} {
+		if got := stateText(c.state, c.ready); got != c.want {
+			t.Errorf("got %q, want %q", got, c.want)
+		}
+	}
+}

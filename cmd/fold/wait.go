@@ -9,6 +9,7 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -147,9 +148,12 @@ func (r waited) print(w io.Writer) {
 	printRejectedKeys(w, r.Rejected)
 	printGroups(w, r.RenderFailed, func(fleet.Node) string { return "Render fails" })
 	printGroups(w, r.OutOfScope, func(n fleet.Node) string { return "not following " + cli.Quote(n.Key) })
+	if len(r.OutOfScope) > 0 {
+		fmt.Fprintln(w, "    a node follows a key only if it has a table for it, and no scope that leaves it out")
+	}
 	printGroups(w, r.Duplicate, func(fleet.Node) string { return "duplicate name" })
 	printGroups(w, r.Behind, func(n fleet.Node) string {
-		return "behind (" + cmp.Or(n.Reason, causesOf(n)[0].text, "not checked in time") + ")"
+		return "behind (" + logChanges.Replace(cmp.Or(n.Reason, causesOf(n)[0].text, "not checked in time")) + ")"
 	})
 	printGroups(w, r.Missing, func(fleet.Node) string { return "missing" })
 	printGroups(w, r.Unreachable, func(fleet.Node) string { return "unreachable, in another account" })
@@ -163,6 +167,12 @@ func (r waited) print(w io.Writer) {
 		printGroups(w, withUnmatchedKeys(r.Applied), func(fleet.Node) string { return "applied, except for keys that match no table" })
 	}
 }
+
+// logChanges spells out two errors that a node reports by their names alone.
+var logChanges = strings.NewReplacer(
+	kv.ErrLogReplaced.Error(), "the bucket was re-created",
+	kv.ErrLogRewound.Error(), "the bucket has lost its latest writes",
+)
 
 // withUnmatchedKeys returns the nodes that have lately received a key for which they have no table.
 func withUnmatchedKeys(nodes []fleet.Node) []fleet.Node {

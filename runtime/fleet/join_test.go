@@ -67,7 +67,7 @@ func TestHeartbeatsRepairTheRoster(t *testing.T) {
 		}
 		testkit.Eventually(t, "the node has its name", func() bool { return second.Status().Fleet.Error == "" })
 		w.expect(rev, nil, "1 applied")
-		if log := second.log.String(); strings.Count(log, "not a member") != 1 {
+		if log := second.log.String(); strings.Count(log, "a heartbeat to the fleet failed") != 1 {
 			t.Errorf("want one warning:\n%s", log)
 		}
 	})

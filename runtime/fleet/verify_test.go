@@ -115,7 +115,7 @@ func TestVerifySkipsNodesThatCannotBeCompared(t *testing.T) {
 		slow.gate.Lock()
 		defer slow.gate.Unlock()
 		w.fill(5)
-		w.expect(kv.Revision(5), ErrNotServed, "2 applied, 1 out of scope, 1 behind, 1 missing")
+		w.expect(kv.Revision(5), ErrNotServed, "2 applied, 1 not following a key, 1 behind, 1 missing")
 		if c := w.verify(); len(c.Differences) > 0 || len(c.Compared) != 2 || len(c.Skipped) != 3 {
 			t.Errorf("%+v", c)
 		}

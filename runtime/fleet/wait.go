@@ -60,7 +60,9 @@ type Write struct {
 // String summarizes the report, as in "97 applied, 2 rejected, 1 missing".
 func (r *Report) String() string {
 	parts := []string{fmt.Sprint(len(r.Applied), " applied")}
-	names := [...]string{"rejected", "failed to render", "out of scope", "with a duplicate name", "behind", "missing"}
+	names := [...]string{
+		"rejected", "failed to render", "not following a key", "with a duplicate name", "behind", "missing",
+	}
 	for i, nodes := range [][]Node{r.Rejected, r.RenderFailed, r.OutOfScope, r.Duplicate, r.Behind, r.Missing} {
 		if len(nodes) > 0 {
 			parts = append(parts, fmt.Sprint(len(nodes), " ", names[i]))

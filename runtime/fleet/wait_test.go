@@ -54,7 +54,7 @@ func TestWaitSaysYesOnlyForServedWrites(t *testing.T) {
 			t.Errorf("rejected by %+v", n)
 		}
 		w.expect(first, ErrSuperseded, "0 applied") // the nodes keep serving it, and the log has it in its history
-		w.expect(w.putRaw("unknown.key", ""), ErrNotServed, "0 applied, 2 out of scope")
+		w.expect(w.putRaw("unknown.key", ""), ErrNotServed, "0 applied, 2 not following a key")
 
 		deleted, err := w.bucket.Delete(w.ctx, "route.t.a", kv.DeleteOptions{})
 		testkit.Must(t, err)
@@ -64,7 +64,7 @@ func TestWaitSaysYesOnlyForServedWrites(t *testing.T) {
 		scope, err := kv.Prefixes("route.other.", "session.", "halted.")
 		testkit.Must(t, err)
 		w.node("scoped", nodeConfig{Options: runtime.Options{Scope: scope}})
-		w.expect(w.put("a", "3"), ErrNotServed, "2 applied, 1 out of scope")
+		w.expect(w.put("a", "3"), ErrNotServed, "2 applied, 1 not following a key")
 		w.expect(w.put("a", "4"), nil, "1 applied", eu)
 		w.expect(w.putRaw("halted.1", "\xff"), ErrNotServed, "0 applied, 1 rejected", eu)
 	})
@@ -325,9 +325,9 @@ func TestWaitRows(t *testing.T) {
 		want, lack string
 	}{
 		{"each node serves its part", [][]string{routes, nil}, nil, "2 applied", ""},
-		{"one node lacks a table", [][]string{routes, {"quota.v.a", "quota.u.a"}}, nil, "1 applied, 1 out of scope", "quota.u.a"},
-		{"no scope has a key", [][]string{{"route.t.a", "route.v.a"}}, nil, "0 applied, 2 out of scope", "route.v.a"},
-		{"no selected scope has a key", [][]string{routes}, []Selector{Where("tenant", "t")}, "0 applied, 1 out of scope", "route.u.a"},
+		{"one node lacks a table", [][]string{routes, {"quota.v.a", "quota.u.a"}}, nil, "1 applied, 1 not following a key", "quota.u.a"},
+		{"no scope has a key", [][]string{{"route.t.a", "route.v.a"}}, nil, "0 applied, 2 not following a key", "route.v.a"},
+		{"no selected scope has a key", [][]string{routes}, []Selector{Where("tenant", "t")}, "0 applied, 1 not following a key", "route.u.a"},
 	} {
 		r, err := w.WaitRows(w.ctx, c.tables, c.where...)
 		switch {

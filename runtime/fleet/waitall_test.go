@@ -327,7 +327,7 @@ func TestWaitSinceHasNoLimit(t *testing.T) {
 			}
 		}
 		w.node("scoped", scoped(t, "route.t."))
-		if r := w.expectOf(since, ErrNotServed, "1 applied, 1 out of scope"); r.OutOfScope[0].Key != "route.last.a" {
+		if r := w.expectOf(since, ErrNotServed, "1 applied, 1 not following a key"); r.OutOfScope[0].Key != "route.last.a" {
 			t.Errorf("out of scope: %+v", r.OutOfScope)
 		}
 	})

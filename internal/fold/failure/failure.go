@@ -59,7 +59,7 @@ func Parts() []string {
 func messages(part string) (failed, recovered string) {
 	switch part {
 	case Roster:
-		return "fold: not a member of the fleet; the fold runs on", "fold: joined the fleet"
+		return "fold: a heartbeat to the fleet failed; retrying", "fold: heartbeats to the fleet no longer fail"
 	case Heartbeats:
 		return "fold: heartbeat failed; retrying", "fold: heartbeats no longer fail"
 	case Permit:

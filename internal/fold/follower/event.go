@@ -96,7 +96,7 @@ type watchEnded struct {
 
 func (e watchEnded) handle(f *Follower) machine.Input {
 	f.lostAt, f.watermark = time.Now(), e.watermark
-	f.lost("watch lost", e.in.Err)
+	f.lost("watch lost; reads may be stale", e.in.Err)
 	return e.in
 }
 

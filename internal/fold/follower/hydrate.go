@@ -49,7 +49,12 @@ func (f *Follower) checkHydrated() {
 		return
 	}
 	cursor := f.m.Committed()
-	f.cfg.Logger.Info("fold: hydrated", "cursor", cursor.String())
+	if cursor.IsNone() {
+		f.cfg.Logger.Info("fold: caught up; there was nothing to load")
+	} else {
+		f.cfg.Logger.Info("fold: caught up", "revision", cursor.Revision())
+	}
+
 	layout.SaveEmpty(f.cfg.Store, capability.Of(f.cfg.Store).Marks, cursor.IsNone())
 	pending, _ := f.m.PendingAudit()
 	if lacksEvicted := cursor.SeenEvicting && pending.Why&kv.AuditListing != 0; lacksEvicted && !f.draft.Resumed {
@@ -71,7 +76,7 @@ func (f *Follower) checkHydrated() {
 func (f *Follower) settle() {
 	began := time.Now()
 	if err := f.cfg.Store.Settle(f.ctx); err != nil && f.ctx.Err() == nil {
-		f.cfg.Logger.Warn("fold: compacting the store after hydration failed", "err", err)
+		f.cfg.Logger.Warn("fold: compacting the store after a load failed", "err", err)
 		return
 	}
 	f.cfg.Logger.Debug("fold: store compacted", "took", time.Since(began))

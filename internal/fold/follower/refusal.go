@@ -91,11 +91,10 @@ func (f *Follower) currentLog() (_ kv.LogInfo, ok bool) {
 // refused records a refusal. Only the first of a series is logged.
 func (f *Follower) refused(ev repairRefused) {
 	f.repairs.refusals++
-	if f.draft.Err != nil {
-		keepReport(&f.draft.Repair, ev.report, f.cfg.Events.RepairDone)
-	} else {
-		f.logReport(&f.draft.Repair, ev.report, f.cfg.Events.RepairDone, "repair", ev.err)
-		f.cfg.Logger.Error("fold: stopped", "cursor", f.draft.Cursor.String(), "err", ev.err,
+	keepReport(&f.draft.Repair, ev.report, f.cfg.Events.RepairDone)
+	if f.draft.Err == nil {
+		f.logDecisions("repair", ev.report)
+		f.cfg.Logger.Error("fold: stopped applying updates", "revision", f.draft.Cursor.Revision(), "err", ev.err,
 			"hint", failure.Hint(ev.err))
 	}
 	f.draft.Err, f.draft.refusedPermit = ev.err, ev.permit

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/capability"
+	"github.com/typedfold/fold/internal/fold/condition"
 	"github.com/typedfold/fold/internal/fold/failure"
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/nats/outage"
@@ -51,7 +52,7 @@ func (f *Follower) startPolling() {
 		return
 	}
 	if f.cfg.Repair.AdoptNewLog {
-		f.cfg.Logger.Warn("fold: AdoptNewLog is set: if the bucket is re-created, its contents will replace the local data")
+		f.cfg.Logger.Warn("fold: AdoptNewLog is set: if the bucket is re-created, its contents will replace the rows")
 	}
 	if f.cfg.Repair.Mode == repair.Continue && f.cfg.Repair.Source != nil && !f.cfg.Tables.Mirror {
 		f.awaitArtifacts()
@@ -228,18 +229,44 @@ func (f *Follower) noteOutcome(out *repair.Outcome, report *repair.Report) {
 func hadWork(r *repair.Report) bool { return r.Plan != "" }
 
 func (f *Follower) logAdoption(r *repair.Report) {
+	message := "fold: replacing the rows with the bucket's"
 	switch {
 	case f.cfg.Repair.AdoptNewLog:
-		f.cfg.Logger.Warn("fold: local data replaced from a new log; unset AdoptNewLog now", "report", r)
+		message += "; unset AdoptNewLog now"
 	case f.inMemory():
-		f.cfg.Logger.Warn("fold: local data replaced from a new log, since the store is in memory", "report", r)
+		message += ", since the store is in memory"
 	case f.cfg.Owned != nil && f.permit() == (repair.Permit{}):
-		f.cfg.Logger.Warn("fold: local data replaced from a new log, since every row was owned or expiring", "report", r)
+		message += ", since every row was owned or expiring"
 	default:
-		f.cfg.Logger.Warn("fold: local data replaced from the bucket, as fold adopt-log permitted", "report", r)
+		message += ", as fold adopt-log permitted"
 	}
+
+	why, _ := condition.RepairClauses(r.Cause, r.Plan)
+	f.logDecisions("repair", r)
+	f.cfg.Logger.Warn(message, withChanges(r, "why", why)...)
 	keepReport(&f.draft.Repair, r, f.cfg.Events.RepairDone)
 }
+
+// logDecisions logs the whole report of a repair or an audit at the debug level.
+func (f *Follower) logDecisions(what string, r *repair.Report) {
+	f.cfg.Logger.Debug("fold: details of the "+what, "report", r, "decisions", r.Decisions)
+}
+
+// withChanges returns attrs, followed by the log attributes for what a repair or an audit has changed.
+func withChanges(r *repair.Report, attrs ...any) []any {
+	if r.Artifact != "" {
+		attrs = append(attrs, "artifact", r.Artifact)
+	}
+	if r.Put > 0 { // values that the next watch loads are not counted, so a zero would mislead
+		attrs = append(attrs, "written_rows", r.Put)
+	}
+	if r.Unconfirmed > 0 {
+		attrs = append(attrs, "unconfirmed_rows", r.Unconfirmed)
+	}
+	return append(attrs, "deleted_rows", r.Deleted, "took", took(r))
+}
+
+func took(r *repair.Report) time.Duration { return r.Ended.Sub(r.Began).Round(time.Millisecond) }
 
 func (f *Follower) noteFailedRepair(ev repairFailed) {
 	f.draft.WatchErr = ev.err
@@ -293,17 +320,22 @@ func (f *Follower) logReport(latest **repair.Report, r *repair.Report, callback 
 	if r == nil || !hadWork(r) && err == nil {
 		return
 	}
+
+	f.logDecisions(what, r)
+	why, how := condition.RepairClauses(r.Cause, r.Plan)
 	switch {
 	case latest == &f.draft.Audit && f.auditInterrupted(err):
-		f.cfg.Logger.Debug("fold: audit interrupted", "report", r)
+		f.cfg.Logger.Debug("fold: audit interrupted", "err", err)
 	case err != nil:
-		f.cfg.Logger.Error("fold: "+what+" failed", "report", r, "hint", failure.Hint(err))
+		f.cfg.Logger.Error("fold: "+what+" failed", "err", err.Error(), "hint", failure.Hint(err))
 	case r.Cause == causeOverwritten:
 		f.cfg.Logger.Info("fold: the keys were written again while this node was away; reading their values", "keys", r.Listed)
 	case latest == &f.draft.Audit && r.Deleted+r.Put+r.Unconfirmed == 0: // Status has the whole report
-		f.cfg.Logger.Info("fold: audit done; nothing has changed", "rows", r.Rows, "took", r.Ended.Sub(r.Began))
+		f.cfg.Logger.Info("fold: audit done; nothing has changed", "rows", r.Rows, "took", took(r))
+	case latest == &f.draft.Audit:
+		f.cfg.Logger.Info("fold: audit done", withChanges(r, "how", how)...)
 	default:
-		f.cfg.Logger.Info("fold: "+what+" done", "report", r)
+		f.cfg.Logger.Info("fold: repair done", withChanges(r, "why", why, "how", how)...)
 	}
 	keepReport(latest, r, callback)
 }

@@ -41,7 +41,7 @@ func (f *Follower) stepStart(e start.Event) {
 	}
 	if tick && now.Stage == start.Stale && old.Stage != start.Stale {
 		f.cfg.Logger.Warn("fold: not catching up with the bucket; serving the stored rows, which may be stale",
-			"cursor", f.Status().Cursor.String())
+			"revision", f.Status().Cursor.Revision())
 	}
 }
 

@@ -98,7 +98,8 @@ func (m *Migration) begin(ctx context.Context, ops []store.Op, plans []*tablePla
 				ops, p.rulesChanged = append(ops, p.rulesRecord()), false
 			}
 			if p.stored != "" && p.stored != p.now {
-				m.Log.Info("fold: schema changed", "table", name, "class", p.verdict.Class.String())
+				m.Log.Info("fold: schema changed", "table", name)
+				m.Log.Debug("fold: class of the schema change", "table", name, "class", p.verdict.Class.String())
 			}
 		}
 	}

@@ -254,7 +254,7 @@ func TestProblemThresholds(t *testing.T) {
 }
 
 func TestPendingAuditHints(t *testing.T) {
-	for pendingAudit, want := range map[string]string{"markers": "purged by mistake", "listing": "only a restore"} {
+	for pendingAudit, want := range map[string]string{"markers": "purged by mistake", "listing": "fold.Artifacts"} {
 		p := problemsOf(&FoldReport{Status: runtime.Status{Owed: pendingAudit}}, time.Now())
 		if len(p) != 1 || !strings.Contains(p[0].Hint, want) {
 			t.Errorf("%s: got %+v, want a hint with %q", pendingAudit, p, want)

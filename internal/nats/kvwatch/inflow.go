@@ -155,7 +155,7 @@ func (w *watch) statusLocked(m *nats.Msg) {
 	case code == jsapi.StatusNoResponders:
 		w.loseConsumerLocked("the consumer is gone", natsperm.NoResponders(w.nextSubject))
 	case !w.puller.Status(m): // consumer deleted, leadership change, server shutdown, ...
-		w.loseConsumerLocked(fmt.Sprintf("status %q %s", code, text), nil)
+		w.loseConsumerLocked(fmt.Sprintf("the server ended it: %s (%s)", text, code), nil)
 	case m.Subject == w.inbox+positionReply:
 		w.in.messageReady = code == jsapi.StatusConflict
 	case m.Subject == w.inbox+drainedReply:

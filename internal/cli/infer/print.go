@@ -26,6 +26,8 @@ type field struct {
 	json             string // "" for the default
 	number           int    // 0 for the field's position
 	oneof, comment   string
+	// inJSON is true for a member of a JSON object.
+	inJSON bool
 }
 
 func newMessage(name string) *message {
@@ -134,7 +136,8 @@ func (p *printer) field(f *field, number int) {
 		}
 	}
 	text := strings.TrimSpace(fmt.Sprintf("%s %s %s = %d", f.label, f.typ, f.name, number))
-	if f.json != "" && f.json != camel(f.name) {
+	isRenamed := f.inJSON && f.json != f.name // the generator warns unless that is declared
+	if f.json != "" && (isRenamed || f.json != camel(f.name)) {
 		text += fmt.Sprintf(" [json_name = %q]", f.json)
 	}
 	text += ";"

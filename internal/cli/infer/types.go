@@ -140,7 +140,7 @@ func (m *message) addFields(under string, c columns) {
 	for _, name := range c.names {
 		own := m.fieldNames.claim(identifier(name, "field"))
 		m.typeNames[squash(own)+"entry"] = true // the entry type, if it becomes a map
-		m.fields = append(m.fields, &field{name: own, json: name})
+		m.fields = append(m.fields, &field{name: own, json: name, inJSON: true})
 	}
 	for _, f := range m.fields {
 		typed := m.fieldFor(f.name, c.values[f.json], c.objects)

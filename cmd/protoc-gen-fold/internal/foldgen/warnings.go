@@ -31,6 +31,7 @@ func Warnings(req *pluginpb.CodeGeneratorRequest) (texts []string) {
 	for _, t := range tables {
 		texts = append(texts, secretsInKey(t)...)
 		texts = append(texts, unsetInIndexes(t)...)
+		texts = append(texts, implicitJSONNames(t)...)
 	}
 	if len(tables) > 0 {
 		texts = append(texts, oldOptions(files)...)

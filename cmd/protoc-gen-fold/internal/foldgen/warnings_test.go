@@ -115,3 +115,31 @@ func TestEachKindOfIndexWarnsOfTheEditionsPresence(t *testing.T) {
 		}
 	}
 }
+
+func TestAnImplicitJSONNameIsAWarning(t *testing.T) {
+	const filled, value = "value: CODEC_JSON bind: BIND_FILL", "value: CODEC_JSON_VALUE bind: BIND_FILL"
+	const inner = "message In { int32 per_day = 1; In next = 2; }"
+	for _, c := range []struct{ options, fields, want string }{
+		{"", "int32 max_n = 2;", ""},
+		{"value: CODEC_PROTOJSON", "int32 max_n = 2;", ""},
+		{"value: CODEC_JSON", "int32 max_n = 2;", `writes row_id as "rowId", max_n as "maxN"` + "\n"},
+		{filled, "int32 max_n = 2;", `add [json_name = "max_n"];`},
+		{filled, `int32 max_n = 2 [json_name = "max_n"];`, ""},
+		{filled, `int32 max_n = 2 [json_name = "maxN"];`, ""},
+		{filled, "In a = 2; repeated In b = 3;", `writes In.per_day as "perDay"` + "\n"},
+		{value, "map<string, In> by_name = 2;", `writes In.per_day as "perDay"` + "\n"},
+		{value, "int32 max_n = 2;", ""},
+	} {
+		table := `message Row { option (fold.v1.table) = {bucket: "b" key: "row.{row_id}" ` + c.options +
+			"}; string row_id = 1;" + c.fields + "}"
+		req := with(mustCompile(t, sources{"a.proto": protoFile("example.com/a", table+inner)}), "", "a.proto")
+		if files, refusal := generate(req); len(files) == 0 {
+			t.Errorf("%s: %s", table, refusal)
+		}
+
+		got := foldgen.Warnings(req)
+		if len(got) != min(len(c.want), 1) || !strings.Contains(strings.Join(got, ""), c.want) {
+			t.Errorf("%s: got %q, want %q", table, got, c.want)
+		}
+	}
+}

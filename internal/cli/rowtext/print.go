@@ -293,6 +293,9 @@ func appendYAML(b []byte, n *node, indent int) []byte {
 	if n.kind == quoted {
 		return append(appendYAMLText(b, n.text), '\n')
 	}
+	if n.kind == literal {
+		return append(append(b, yamlLiteral(n.text)...), '\n')
+	}
 	if len(n.kids) == 0 {
 		return append(appendJSON(b, n), '\n')
 	}
@@ -315,6 +318,15 @@ func appendYAML(b []byte, n *node, indent int) []byte {
 		b = appendYAML(b, kid, indent+2)
 	}
 	return b
+}
+
+// yamlLiteral returns a JSON literal as every version of YAML reads it. YAML 1.1 takes 1e-7 for text, but not 1.0e-7.
+func yamlLiteral(text string) string {
+	mantissa, exponent, found := strings.Cut(text, "e")
+	if found && isDigits(strings.TrimPrefix(mantissa, "-")) {
+		return mantissa + ".0e" + exponent
+	}
+	return text
 }
 
 // appendYAMLText appends a string, in quotes unless every version of YAML reads it as text.

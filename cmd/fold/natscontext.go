@@ -62,11 +62,11 @@ func (f *serverFlags) loadContext(env func(string) string) (natsContext, error) 
 
 // warnOfOverriddenContext reports that NATS_URL takes the command to another server than its --context names.
 func (p *program) warnOfOverriddenContext() {
-	flags, url := p.running.Flags(), p.env("NATS_URL")
-	if !flags.Changed("context") || flags.Changed("server") || url == "" {
+	f := p.serverChoice()
+	url := p.env("NATS_URL")
+	if f.context == "" || f.server != "" || url == "" {
 		return
 	}
-	f := serverFlags{context: flags.Lookup("context").Value.String()}
 	if c, err := f.loadContext(p.env); err == nil && c.URL != "" && c.URL != url { // the connection reports an error
 		fmt.Fprintf(p.Stderr, "fold: warning: the server is that of NATS_URL, and not that of context %q; to use the context's, unset NATS_URL\n", f.context)
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"syscall"
 	"testing"
 	"time"
 
@@ -86,6 +87,21 @@ func TestScratchIsBesideTheStore(t *testing.T) {
 	for _, path := range []string{".", dir, "./", "../" + filepath.Base(dir)} {
 		if got, err := folderOf(path); err != nil || got != filepath.Dir(dir) {
 			t.Errorf("%s is in %s, %v", path, got, err)
+		}
+	}
+}
+
+func TestAClosedPipeKeepsTheExitCode(t *testing.T) {
+	url := natstest.New(t).URL()
+	for replicas, want := range map[string]int{"1": cli.ExitOK, "many": cli.ExitUsage} {
+		var errs bytes.Buffer
+		p := &program{env: func(string) string { return "" }, progressAfter: time.Minute}
+		p.Stderr = &errs
+		p.Stdout = sink(func([]byte) (int, error) { return 0, syscall.EPIPE })
+
+		args := []string{"bucket", "create", "b", "--json", "--server", url, "--replicas", replicas}
+		if got := p.run(testkit.Context(t), args); got != want || errs.Len() > 0 {
+			t.Errorf("%q: got code %d and %q, want %d and no message", args, got, &errs, want)
 		}
 	}
 }

@@ -45,6 +45,7 @@ var errReported = errors.New("already reported")
 var errSuperseded = errors.New("superseded")
 
 func (p *program) run(ctx context.Context, args []string) int {
+	p.AllowClosedPipe = true
 	return p.Run(bucket.ShortLived(ctx), p.root(), args, p.fail)
 }
 
@@ -52,6 +53,7 @@ func (p *program) root() *cobra.Command {
 	root := &cobra.Command{Use: "fold", Long: overview}
 	root.PersistentPreRun = func(c *cobra.Command, _ []string) {
 		p.running = c
+		p.warnOfEmptyServer()
 		p.warnOfOverriddenContext()
 	}
 	p.addVerbs(root)

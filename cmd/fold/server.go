@@ -94,6 +94,29 @@ func (f *serverFlags) options(env func(string) string) (natskv.ConnectOptions, e
 	return o, nil
 }
 
+// serverChoice returns those flags of the running verb that choose the server. A flag that the verb lacks is zero.
+func (p *program) serverChoice() (f serverFlags) {
+	flags := p.running.Flags()
+	f.server, _ = flags.GetString("server")
+	f.context, _ = flags.GetString("context")
+	f.noContext, _ = flags.GetBool("no-context")
+	return f
+}
+
+// warnOfEmptyServer reports an empty --server or --context, which usually comes from a variable that is not set.
+func (p *program) warnOfEmptyServer() {
+	for _, name := range []string{"server", "context"} {
+		if !cli.GivenEmpty(p.running, name) {
+			continue
+		}
+
+		f := p.serverChoice()
+		if o, err := f.options(p.env); err == nil { // the connection reports an error
+			p.WarnOfEmptyFlag(name, natsdial.RedactURLs(o.URL))
+		}
+	}
+}
+
 // dial connects. The caller must shut the connection down, even after an error.
 func (f *serverFlags) dial(ctx context.Context, env func(string) string) (*natskv.Conn, jetstream.JetStream, error) {
 	o, err := f.options(env)

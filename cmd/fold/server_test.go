@@ -144,3 +144,22 @@ func TestAWrongPasswordAndAnOutageHaveTheirOwnHints(t *testing.T) {
 		}
 	}
 }
+
+func TestAnEmptyServerFlagWarns(t *testing.T) {
+	url := natstest.New(t).URL()
+	shown := strings.Replace(url, "://", "://***@", 1)
+	withLogin := strings.Replace(url, "://", "://ann:secret@", 1)
+	file := writeFile(t, t.TempDir(), "context.json", fmt.Sprintf(`{"url": %q}`, withLogin))
+
+	for _, env := range []map[string]string{{"NATS_URL": withLogin}, {"NATS_CONTEXT": file}} {
+		for flag, want := range map[string]string{
+			"--server=":       "fold: warning: --server is empty, so any request goes to " + shown + "\n",
+			"--context=":      "fold: warning: --context is empty, so any request goes to " + shown + "\n",
+			"--server=" + url: "",
+		} {
+			if r := run(t, env, "bucket", "create", "b", "--json", flag); r.code != 0 || r.err != want {
+				t.Errorf("%s with %v: got code %d and %q, want 0 and %q", flag, env, r.code, r.err, want)
+			}
+		}
+	}
+}

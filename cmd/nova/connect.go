@@ -22,9 +22,11 @@ type clientFlags struct {
 	cert, key             string
 	timeout               time.Duration
 	json                  bool
+	verb                  *cobra.Command // that has the flags
 }
 
 func (f *clientFlags) add(c *cobra.Command) {
+	f.verb = c
 	c.Flags().StringVar(&f.server, "server", "", "`URL` of the server (default $NOVA_SERVER, or "+defaultServer+")")
 	c.Flags().StringVar(&f.tokenFile, "token-file", "", "`file` with the bearer token (default the token in $NOVA_TOKEN)")
 	c.Flags().StringVar(&f.ca, "ca", "", "PEM `file` of the certificate authorities to trust (default the system's)")
@@ -46,6 +48,9 @@ func (f *clientFlags) client(p *program) (*client.Client, error) {
 		// The URL is not shown because it may contain a password.
 		return nil, cli.Usage("set --server or NOVA_SERVER to http://host:port or https://host:port; pass a bearer token by --token-file or NOVA_TOKEN",
 			"the server's URL must be http:// or https://, with a host and without a user")
+	}
+	if cli.GivenEmpty(f.verb, "server") {
+		p.WarnOfEmptyFlag("server", u.Scheme+"://"+u.Host)
 	}
 	token, err := bearerToken(f.tokenFile, p.env("NOVA_TOKEN"))
 	if err != nil {

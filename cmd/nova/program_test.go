@@ -351,3 +351,15 @@ func TestMistypedVerbGetsASuggestion(t *testing.T) {
 		}
 	}
 }
+
+func TestAnEmptyServerFlagWarns(t *testing.T) {
+	url := "http://" + closedPort(t)
+	warning := "nova: warning: --server is empty, so any request goes to " + url + "\n"
+	for flag, want := range map[string]int{"--server=": 1, "--server=" + url: 0, "--json": 0} {
+		r := start(t, map[string]string{"NOVA_SERVER": url}, nil, "ls", "--timeout=1ms", flag)
+		r.wait(t)
+		if got := strings.Count(r.err.String(), warning); got != want {
+			t.Errorf("%s: got %d warnings, want %d: %s", flag, got, want, &r.err)
+		}
+	}
+}

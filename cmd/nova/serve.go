@@ -63,6 +63,9 @@ func (p *program) serveVerb() *cobra.Command {
 			if err := cmp.Or(checkIsPath("NATS_CREDS", f.creds), f.validate()); err != nil {
 				return err
 			}
+			if cli.GivenEmpty(c, "nats") {
+				p.logger(f).Warn("nova: --nats is empty", "using", cmp.Or(hostsOf(f.nats), "an embedded server"))
+			}
 			return p.serve(c.Context(), f)
 		},
 	}

@@ -117,6 +117,17 @@ func (p *Program) PrintError(v any, text, hint string) {
 	fmt.Fprintf(p.Stderr, "%s: %s\n", p.name, EscapeLines(text))
 }
 
+// GivenEmpty reports whether a verb was given a flag with an empty value.
+func GivenEmpty(verb *cobra.Command, flag string) bool {
+	f := verb.Flags().Lookup(flag)
+	return f != nil && f.Changed && f.Value.String() == ""
+}
+
+// WarnOfEmptyFlag prints which server is used in place of an empty flag's. server must have no credentials.
+func (p *Program) WarnOfEmptyFlag(flag, server string) {
+	fmt.Fprintf(p.Stderr, "%s: warning: --%s is empty, so any request goes to %s\n", p.name, flag, EscapeLines(server))
+}
+
 // Progress calls report with the elapsed time at each interval. After stop returns, report is not called again.
 func Progress(interval time.Duration, report func(elapsed time.Duration)) (stop func()) {
 	done, start := make(chan struct{}), time.Now()

@@ -67,10 +67,11 @@ func splitCredentials(list string) (servers string, credentials nats.Option, err
 	for i, text := range splitURLs(list) {
 		u, err := parseServerURL(text)
 		if err != nil { // the parser's own error would show the URL
-			return "", nil, fmt.Errorf("server URL %d of %q can't be parsed", i+1, redactURLs(list))
+			return "", nil, fmt.Errorf("server URL %d of %q can't be parsed", i+1, natsdial.RedactURLs(list))
 		}
 		if hostIsSecret(u, list) {
-			return "", nil, fmt.Errorf("server URL %d of %q can't be parsed; in a password or token, write %s", i+1, redactURLs(list),
+			return "", nil, fmt.Errorf("server URL %d of %q can't be parsed; in a password or token, write %s",
+				i+1, natsdial.RedactURLs(list),
 				"%2F for a slash, %2C for a comma, %3F for ? and %23 for #")
 		}
 		if u.User != nil {
@@ -100,7 +101,7 @@ func hostIsSecret(u *url.URL, list string) bool {
 	if !strings.HasPrefix(u.Scheme, "ws") && strings.Contains(u.Path+u.RawQuery+u.Fragment, "@") { // only a WebSocket has a path
 		return true
 	}
-	return u.User == nil && !strings.ContainsAny(u.Host, ".:") && !strings.Contains(redactURLs(list), u.Host)
+	return u.User == nil && !strings.ContainsAny(u.Host, ".:") && !strings.Contains(natsdial.RedactURLs(list), u.Host)
 }
 
 func splitURLs(list string) []string {
@@ -120,30 +121,6 @@ func parseServerURL(text string) (*url.URL, error) {
 	return url.Parse(text)
 }
 
-// redactURLs masks possible credentials in a list of URLs, even invalid ones: the text from each scheme to the last @
-// before the next scheme, and any query.
-func redactURLs(list string) string {
-	parts := strings.Split(list, "://")
-	for i, part := range parts {
-		next := "" // the comma and the next one's scheme
-		if comma := strings.LastIndexByte(part, ','); comma >= 0 && i < len(parts)-1 {
-			part, next = part[:comma], part[comma:]
-		}
-		query, at := strings.IndexByte(part, '?'), strings.LastIndexByte(part, '@')
-		switch {
-		case query >= 0 && at > query:
-			part = "***"
-		case query >= 0:
-			part = part[:query+1] + "***"
-		}
-		if at >= 0 && part != "***" {
-			part = "***" + part[at:]
-		}
-		parts[i] = part + next
-	}
-	return strings.Join(parts, "://")
-}
-
 // String returns a summary of the options with secrets redacted.
 func (o ConnectOptions) String() string {
 	creds := "none"
@@ -157,9 +134,9 @@ func (o ConnectOptions) String() string {
 	case strings.Contains(o.URL, "@"):
 		creds = "from the URL"
 	case len(o.Extra) > 0: // they may hold a login
-		return fmt.Sprintf("{URL:%s Name:%s Domain:%s}", redactURLs(o.URL), o.Name, o.Domain)
+		return fmt.Sprintf("{URL:%s Name:%s Domain:%s}", natsdial.RedactURLs(o.URL), o.Name, o.Domain)
 	}
-	return fmt.Sprintf("{URL:%s Name:%s Domain:%s Creds:%s}", redactURLs(o.URL), o.Name, o.Domain, creds)
+	return fmt.Sprintf("{URL:%s Name:%s Domain:%s Creds:%s}", natsdial.RedactURLs(o.URL), o.Name, o.Domain, creds)
 }
 
 // Format implements fmt.Formatter. Every verb prints the result of String.

@@ -1,4 +1,4 @@
-package natskv
+package natsdial
 
 import (
 	"strings"
@@ -20,7 +20,7 @@ func TestRedactURLs(t *testing.T) {
 		"ws://h?t=gehe,im,wss://i":              "ws://h?***,wss://i",
 		"ws://h?t=a,geheim":                     "ws://h?***",
 	} {
-		got := redactURLs(in)
+		got := RedactURLs(in)
 		if got != want || strings.Contains(got, "geh") {
 			t.Errorf("%q is shown as %q, want %q", in, got, want)
 		}

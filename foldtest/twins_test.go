@@ -101,3 +101,37 @@ func TestTwinsAgreeWithAMap(t *testing.T) {
 		}
 	})
 }
+
+func TestADeleteInAnotherSpellingIsRefused(t *testing.T) {
+	withKeyWorld(t, func(t *testing.T, w *keyWorld) {
+		table := w.Tables.Loose
+		key := func(host string) spelled.LooseKey { return spelled.LooseKey{Tenant: "t", Host: host, ID: 7} }
+		put := func(host string) error {
+			_, err := table.Put(w.ctx, &spelledv1.Loose{Tenant: "t", Host: host, Id: 7})
+			return err
+		}
+		deleteAll := func(hosts ...string) error {
+			b := w.NewBatch()
+			for _, host := range hosts {
+				table.DeleteIn(b, key(host))
+			}
+			return b.Commit(w.ctx)
+		}
+		testkit.Must(t, errors.Join(put("SHOP"), table.Delete(w.ctx, key("SHOP")), put("Shop"), put("a"), put("z")))
+
+		want := put("shop")
+		if got := table.Delete(w.ctx, key("shop")); got == nil || got.Error() != want.Error() {
+			t.Errorf("Delete: got %v, want %v", got, want)
+		}
+		if got := deleteAll("shop", "a"); !errors.Is(got, runtime.ErrDuplicate) {
+			t.Errorf("DeleteIn: got %v, want %v", got, want)
+		}
+
+		testkit.Must(t, table.Delete(w.ctx, key("SHOP"))) // a repeat
+		testkit.Must(t, table.Delete(w.ctx, key("shop."), runtime.Purge()))
+		testkit.Must(t, table.Delete(w.ctx, key("other")))
+		testkit.Must(t, table.Delete(w.ctx, key("not a host")))
+		testkit.Must(t, table.Delete(w.ctx, spelled.LooseKey{Tenant: "u", Host: "shop", ID: 7}))
+		testkit.Must(t, deleteAll("shop", "Shop"))
+	})
+}

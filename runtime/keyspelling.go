@@ -101,9 +101,11 @@ func (c *codec) checkFieldSpelling(m proto.Message) error {
 
 // twinCheck refuses new rows that differ from another only in the spelling of a pattern in their key. A match would serve one
 // of the two, so the write or a later delete would have no effect. It is for tables without KEY_TYPE_HOST and KEY_TYPE_PATH.
+// It also refuses the delete of a key that never existed if that key has such a twin.
 // One value checks the operations of one write, batch or plan.
 type twinCheck struct {
 	deleted map[string]bool // the keys that those operations delete
+	batch   *Batch          // that has the operations, or nil
 	tables  map[*table]*index.Twins
 }
 
@@ -112,9 +114,9 @@ func (w *writer) checkTwins(ctx context.Context, op *kv.BatchOp) error {
 	return new(twinCheck).check(ctx, w, op)
 }
 
-// checkTwins returns a *BatchError for each operation that adds a twin.
+// checkTwins returns a *BatchError for each operation that adds a twin, or deletes the wrong spelling.
 func (b *Batch) checkTwins(ctx context.Context) error {
-	c := twinCheck{deleted: map[string]bool{}}
+	c := twinCheck{deleted: map[string]bool{}, batch: b}
 	for _, op := range b.batch.Ops {
 		if op.Kind == kv.BatchDelete {
 			c.deleted[op.Key] = true
@@ -152,14 +154,18 @@ func (w *writer) checkPlannedTwins(ctx context.Context, p *plan.Plan) error {
 	return errors.Join(errs...)
 }
 
-// check returns a *Rejection if op adds a twin.
+// check returns a *Rejection if op adds a twin, or deletes the wrong spelling.
 func (c *twinCheck) check(ctx context.Context, w *writer, op *kv.BatchOp) error {
-	if op.Kind == kv.BatchDelete || w.reader == nil || w.reader.Load() == nil {
+	isExactDelete := op.Kind == kv.BatchDelete && (op.Purge || !op.At.IsUnknown())
+	if isExactDelete || w.reader == nil || w.reader.Load() == nil {
 		return nil
 	}
 	t := w.reader.Load().sink.table(op.Key)
 	if t == nil {
 		return nil
+	}
+	if op.Kind == kv.BatchDelete {
+		return c.checkDelete(ctx, w, t, op)
 	}
 	for _, twin := range c.twinsOf(t, op) {
 		// The node may be behind, as it always is in a hook. So the bucket is asked before a write is refused.
@@ -169,9 +175,35 @@ func (c *twinCheck) check(ctx context.Context, w *writer, op *kv.BatchOp) error 
 		if w.lastOp(ctx, op.Key) == kv.OpPut {
 			return nil
 		}
-		return &Rejection{Code: KeyNotCanonical, Table: t.Name, Key: op.Key, Field: twin.Field.Name, Err: twinError(t.Schema, twin)}
+		return t.rejectTwin(op.Key, twin)
 	}
 	return nil
+}
+
+// checkDelete returns a *Rejection if op deletes a key that never existed, and leaves a twin. It asks the bucket only
+// if the node has that twin.
+func (c *twinCheck) checkDelete(ctx context.Context, w *writer, t *table, op *kv.BatchOp) error {
+	for _, twin := range c.twinsOf(t, op) {
+		if c.batch != nil {
+			if _, named := c.batch.index[twin.Key]; named { // the caller knows of that spelling
+				continue
+			}
+		}
+
+		// A key with a marker was deleted before. If the read fails, the key may have a row, which must be deleted.
+		if _, err := w.bucket.Entry(ctx, op.Key); !errors.Is(err, kv.ErrKeyNotFound) {
+			return nil
+		}
+		if !w.lastOp(ctx, twin.Key).Removes() {
+			return t.rejectTwin(op.Key, twin)
+		}
+	}
+	return nil
+}
+
+func (t *table) rejectTwin(key string, twin index.Twin) *Rejection {
+	err := twinError(t.Schema, twin)
+	return &Rejection{Code: KeyNotCanonical, Table: t.Name, Key: key, Field: twin.Field.Name, Err: err}
 }
 
 // twinsOf returns the twins of op's row if the node does not have that row. It returns none if the store can't be read,
@@ -194,7 +226,13 @@ func (c *twinCheck) twinsOf(t *table, op *kv.BatchOp) []index.Twin {
 	if _, exists, err := store.RowHeader(s, op.Key); exists || err != nil {
 		return nil
 	}
-	twins, err := finder.Add(s, op)
+
+	var twins []index.Twin
+	if op.Kind == kv.BatchDelete {
+		twins, err = finder.OfKey(s, op.Key)
+	} else {
+		twins, err = finder.Add(s, op)
+	}
 	t.noteDamage(err)
 	return twins
 }

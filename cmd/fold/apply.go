@@ -118,6 +118,9 @@ func (p *program) apply(ctx context.Context, f *applyFlags, prog *progress) erro
 		return p.reportMistakes(err)
 	}
 	if f.check {
+		for _, text := range in.warnings {
+			fmt.Fprintln(p.Stderr, "fold: warning:", cli.EscapeLines(text))
+		}
 		rows := len(in.request.Rows)
 		p.Print(map[string]int{"rows": rows}, func(w io.Writer) { fmt.Fprintf(w, "%s, no mistakes\n", plural(rows, "row")) })
 		return nil
@@ -152,6 +155,9 @@ func (p *program) apply(ctx context.Context, f *applyFlags, prog *progress) erro
 func (a *applying) carryOut(ctx context.Context) error {
 	if err := a.checkLimits(ctx); err != nil {
 		return err
+	}
+	for _, text := range a.in.warnings {
+		a.warn("%s", text)
 	}
 	a.warnOfExtraFields()
 	a.warnOfInvalidRows()

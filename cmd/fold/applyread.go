@@ -29,6 +29,8 @@ type applyInput struct {
 	// needForce has the rows that a dry run warns of.
 	needForce []string
 	dryRun    bool
+	// warnings are about rows that are valid, but probably not meant.
+	warnings []string
 
 	schema  *tables.Schema
 	reader  rowtext.Reader
@@ -253,7 +255,12 @@ func (in *applyInput) add(r rowtext.Row) {
 	} else if r.PlaceholderAsText {
 		in.asText[len(in.request.Rows)] = true
 	}
-	in.request.Rows = append(in.request.Rows, in.planRow(len(in.request.Rows), r))
+
+	row := in.planRow(len(in.request.Rows), r)
+	in.request.Rows = append(in.request.Rows, row)
+	if r.Message != nil && !r.Delete && in.tables[r.Table].HasWholeMappedRange(r.Message) {
+		in.warnings = append(in.warnings, mappedRangeWarning(row.Source))
+	}
 }
 
 // planRow returns an encoded row as the request has it at index, and notes whether it can be written.

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/row/pattern"
 	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/runtime/schema"
 
@@ -109,4 +110,9 @@ func (p *program) warnOfKeptTTL(keys ...string) {
 	if len(keys) > 0 {
 		fmt.Fprintln(p.Stderr, "fold: warning:", cli.EscapeLines(keptTTLWarning(keys)))
 	}
+}
+
+// mappedRangeWarning returns the warning for a row that has the range ::ffff:0:0/96.
+func mappedRangeWarning(row string) string {
+	return row + ": " + pattern.MappedRangeWarning + "; " + pattern.MappedRangeHint
 }

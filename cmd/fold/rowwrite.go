@@ -186,6 +186,9 @@ func (w *writeCommand) change(ctx context.Context, b *natskv.Bucket, key string,
 			return err
 		}
 		w.warnOfOwner(old)
+		if w.table.WritesWholeMappedRange(op) {
+			fmt.Fprintln(w.Stderr, "fold: warning:", mappedRangeWarning(cli.Cell(w.label(key))))
+		}
 		if op.Put.TTL > 0 {
 			result.TTL = op.Put.TTL.String()
 		}

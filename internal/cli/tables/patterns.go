@@ -15,6 +15,18 @@ func (t *Table) CheckPatterns(m proto.Message) error {
 	return patternRejection(t.patterns.CheckWrite(m))
 }
 
+// WritesWholeMappedRange reports whether op writes a row with the range ::ffff:0:0/96.
+func (t *Table) WritesWholeMappedRange(op *kv.BatchOp) bool {
+	if t.patterns == nil || op.Kind == kv.BatchDelete {
+		return false
+	}
+	m, err := t.decodeUnchecked(&kv.Update{Key: op.Key, Value: op.Value, ContentType: op.Put.ContentType})
+	return err == nil && t.HasWholeMappedRange(m)
+}
+
+// HasWholeMappedRange reports whether m has the range ::ffff:0:0/96.
+func (t *Table) HasWholeMappedRange(m proto.Message) bool { return t.patterns.HasWholeMappedRange(m) }
+
 // NodesAccept reports whether an error of Encode is for a row that only writers refuse.
 func NodesAccept(err error) bool {
 	bad, ok := errors.AsType[*index.PatternError](err)

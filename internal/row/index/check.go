@@ -2,6 +2,7 @@ package index
 
 import (
 	"cmp"
+	"errors"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
@@ -49,6 +50,18 @@ func (x *Table) CheckDecision(m proto.Message) *PatternError {
 // CheckWrite checks the patterns of a row that is about to be written. Unlike CheckDecision, it refuses an empty host or range.
 func (x *Table) CheckWrite(m proto.Message) *PatternError {
 	return cmp.Or(x.CheckDecision(m), onWriteOnly(x.firstError(m, checkEmpty)))
+}
+
+// HasWholeMappedRange reports whether a row has the range ::ffff:0:0/96, which is valid but seldom meant. x may be nil.
+func (x *Table) HasWholeMappedRange(m proto.Message) bool {
+	return x.firstError(m, checkMappedRange) != nil
+}
+
+func checkMappedRange(m schema.Match, text string) error {
+	if m == schema.MatchCIDR && pattern.IsWholeMappedRange(text) {
+		return errors.New(pattern.MappedRangeWarning)
+	}
+	return nil
 }
 
 func onWriteOnly(bad *PatternError) *PatternError {

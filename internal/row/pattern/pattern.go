@@ -14,6 +14,7 @@ package pattern
 import (
 	"errors"
 	"net/netip"
+	"strings"
 )
 
 // Limits of patterns. They also bound the work for a lookup.
@@ -59,6 +60,22 @@ func AppendCIDR(dst []byte, pattern string) ([]byte, error) {
 	}
 	addr := p.Addr().Unmap()
 	return appendBits(dst, addr, p.Bits()-(p.Addr().BitLen()-addr.BitLen())), nil
+}
+
+// MappedRangeWarning describes a range for which IsWholeMappedRange is true, and MappedRangeHint says what to do.
+const (
+	MappedRangeWarning = "the range ::ffff:0:0/96 matches every IPv4 address"
+	MappedRangeHint    = "leave it out, or write 0.0.0.0/0 if you mean all of IPv4"
+)
+
+// IsWholeMappedRange reports whether a pattern is ::ffff:0:0/96 in any notation. Lists of special IPv6 addresses often
+// have that range, and its token is that of 0.0.0.0/0.
+func IsWholeMappedRange(pattern string) bool {
+	if !strings.HasSuffix(pattern, "/96") {
+		return false
+	}
+	p, err := netip.ParsePrefix(pattern)
+	return err == nil && p.Addr().Unmap() == netip.IPv4Unspecified()
 }
 
 // appendBits appends the address's family and its first n bits.

@@ -17,6 +17,8 @@ import (
 	"github.com/typedfold/fold/foldtest"
 	"github.com/typedfold/fold/internal/nats/setup"
 	"github.com/typedfold/fold/internal/testkit"
+	manualv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/manual/v1"
+	"github.com/typedfold/fold/internal/testkit/foldtest/gen/manual/v1/manualv1fold"
 	naturalv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
@@ -220,5 +222,63 @@ func TestJournalIsOnByDefault(t *testing.T) {
 			t.Errorf("Revert returns %v, want %v", err, want)
 		}
 		nodetest.WantShop(t, db, want == nil)
+	}
+}
+
+func TestCreatingOneReplicaOnAClusterWarns(t *testing.T) {
+	testkit.Long(t)
+	t.Parallel()
+	cluster, err := natstest.NewCluster(t, 3).Connect(0)
+	testkit.Must(t, err)
+	defer cluster.Close()
+
+	for _, c := range []struct {
+		name, bucket   string
+		nc             *nats.Conn
+		replicas, want int
+	}{
+		{"the default", "a", cluster, 0, 1},
+		{"an existing bucket", "a", cluster, 0, 0},
+		{"one replica", "b", cluster, 1, 0},
+		{"three replicas", "c", cluster, 3, 0},
+		{"a single server", "d", nodetest.Connect(t, natstest.New(t)), 0, 0},
+	} {
+		log := testkit.NewLog(t, c.name)
+		db, err := fold.Open(testkit.Context(t), c.nc, t.TempDir(), naturalv1fold.Test, nodetest.NoBallast,
+			fold.CreateBucket(fold.BucketConfig{Replicas: c.replicas}),
+			fold.Logger(slog.New(slog.NewTextHandler(log, nil))),
+			func(cfg *fold.Config) { cfg.BucketName = c.bucket })
+		testkit.Must(t, err)
+		testkit.Must(t, db.Close())
+
+		if got := strings.Count(log.String(), "`fold bucket check "+c.bucket+" --fix --replicas 3`"); got != c.want {
+			t.Errorf("%s: got %d warnings, want %d", c.name, got, c.want)
+		}
+	}
+}
+
+func TestATTLThatOverflowsTheServersClockIsRefused(t *testing.T) {
+	t.Parallel()
+	ctx := testkit.Context(t)
+	js := testkit.Value(jetstream.New(nodetest.Connect(t, natstest.New(t))))
+	b := testkit.Value(natskv.Open(ctx, js, "b", natskv.BucketConfig{MessageTTL: natskv.Required}))
+
+	for hours, want := range map[time.Duration]error{876_000: nil, 2_200_000: kv.ErrUnsupported} {
+		if _, err := b.Put(ctx, "k", nil, kv.PutOptions{TTL: hours * time.Hour}); !errors.Is(err, want) {
+			t.Errorf("a TTL of %d hours: got %v, want %v", hours, err, want)
+		}
+	}
+}
+
+func TestAWriterWarnsOnceOfTheWholeMappedRange(t *testing.T) {
+	log := testkit.NewLog(t, "the node")
+	db := foldtest.Open(t, manualv1fold.Manual, fold.Logger(slog.New(slog.NewTextHandler(log, nil))))
+
+	for i, cidr := range []string{"0.0.0.0/0", "::ffff:0.0.0.0/96", "::ffff:0:0/96"} {
+		_, err := db.Tables.Site.Put(testkit.Context(t), &manualv1.Site{Host: "a", Allowed: []string{"::/96", cidr}})
+		testkit.Must(t, err)
+		if got, want := strings.Count(log.String(), "every IPv4 address"), min(i, 1); got != want {
+			t.Errorf("after %s: got %d warnings, want %d", cidr, got, want)
+		}
 	}
 }

@@ -54,7 +54,8 @@ type BucketConfig struct {
 	MaxValueSize int32
 	// DiscardOld makes a full bucket evict its oldest messages. By default it rejects new ones.
 	DiscardOld bool
-	// Replicas is the number of replicas, from 1 (the default) to 5.
+	// Replicas is the number of replicas, from 1 (the default) to 5. If it is unset, creating the bucket on a cluster
+	// logs a warning to the logger of fold.Open, or else to slog.Default().
 	Replicas  int
 	Placement *jetstream.Placement
 	// Compression enables S2 compression on the server.

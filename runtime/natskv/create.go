@@ -23,6 +23,9 @@ import (
 type creator struct {
 	stream *kvstream.Stream
 	cfg    *BucketConfig
+	log    *loggerOwner
+	// replicasUnset is true if cfg.Replicas is the default, and not the user's choice.
+	replicasUnset bool
 }
 
 // create creates the bucket, or finds one that was created concurrently. It relies on a lookup afterwards rather than
@@ -62,7 +65,22 @@ func (c creator) create(ctx context.Context) (*jetstream.StreamInfo, error) {
 	if lookup == nil {
 		c.awaitReplicas(ctx, info)
 	}
+	if lookup == nil && created {
+		c.warnOfOneReplica(info)
+	}
 	return info, lookup
+}
+
+// warnOfOneReplica warns if a new bucket is on only one server of a cluster, unless the user has asked for that.
+func (c creator) warnOfOneReplica(info *jetstream.StreamInfo) {
+	if !c.replicasUnset || !jsapi.Clustered(info) {
+		return
+	}
+
+	const text = "fold: created the bucket with one replica on a cluster; it is unavailable while its server is down"
+	hint := "to add replicas, run " + c.stream.API.CheckCommand(c.stream.Name, "--fix", "--replicas 3") +
+		"; for new buckets, set fold.BucketConfig.Replicas"
+	kvstream.LoggerOf(c.log).Warn(text, "bucket", c.stream.Bucket, "hint", hint)
 }
 
 // awaitReplicas gives the replicas of a new bucket up to jsclient.LeaderWait to join it. A majority is enough to create

@@ -14,6 +14,9 @@ import (
 // maxContentType leaves room for the other headers in the 64 KiB that JetStream allows.
 const maxContentType = 60 << 10
 
+// lastExpiryYear is the last whole year of the server's expiry times, which are Unix nanoseconds in an int64.
+const lastExpiryYear = 2261
+
 // checkWrite returns an error if the server would not store the write as requested.
 func (b *Bucket) checkWrite(ctx context.Context, key string, o kv.PutOptions) error {
 	switch limit := b.maxSubject - len(b.putPrefix); {
@@ -24,6 +27,12 @@ func (b *Bucket) checkWrite(ctx context.Context, key string, o kv.PutOptions) er
 		return fmt.Errorf("content type of %d bytes: it must be one line of at most %d", len(o.ContentType), maxContentType)
 	case o.TTL < 0:
 		return &kv.UnsupportedError{Op: "TTL " + o.TTL.String(), Setting: "MessageTTL", Detail: "a TTL must be positive, or 0 for none"}
+	case o.TTL > 0 && time.Now().Add(o.TTL).Year() > lastExpiryYear:
+		return &kv.UnsupportedError{
+			Op: "TTL " + o.TTL.String(), Setting: "MessageTTL",
+			Detail: fmt.Sprintf("it ends after the year %d, so the server could drop the row at once", lastExpiryYear),
+			Advice: "use a shorter TTL, or 0 for none",
+		}
 	case o.TTL == 0 && b.stream.CheckKeyStored(&b.stream.Settings.Load().Config, key) == nil:
 		return nil
 	}

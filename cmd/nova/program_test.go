@@ -363,3 +363,24 @@ func TestAnEmptyServerFlagWarns(t *testing.T) {
 		}
 	}
 }
+
+func TestAnEmptyNATSFlagWarns(t *testing.T) {
+	hangsUp := testkit.Value(net.Listen("tcp", "127.0.0.1:0"))
+	defer hangsUp.Close()
+	go func() {
+		for conn, err := hangsUp.Accept(); err == nil; conn, err = hangsUp.Accept() {
+			_ = conn.Close()
+		}
+	}()
+
+	addr := hangsUp.Addr().String()
+	env := map[string]string{"NOVA_NATS": "nats://" + addr}
+	warning := `"nova: --nats is empty" using=` + addr
+	for flag, want := range map[string]int{"--nats=": 1, "--nats=nats://" + addr: 0, "--log-level=info": 0} {
+		r := start(t, env, nil, "serve", "--listen=127.0.0.1:0", flag)
+		r.wait(t)
+		if got := strings.Count(r.err.String(), warning); got != want {
+			t.Errorf("%s: got %d warnings, want %d: %s", flag, got, want, &r.err)
+		}
+	}
+}

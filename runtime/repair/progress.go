@@ -17,7 +17,7 @@ const (
 	stageFetching  = "fetching an artifact"
 	stageComparing = "comparing"
 	stageWaiting   = "waiting for the fold"
-	stageFolding   = "applying changes"
+	stageFolding   = "folding changes"
 )
 
 // countAfter is how long a stage runs before its share is estimated.

@@ -96,7 +96,7 @@ func (r *Report) end(out Outcome, err error, now time.Time) {
 	r.NewCursor = out.Cursor.String()
 }
 
-// LogValue implements slog.LogValuer. It omits the decisions and the example keys.
+// LogValue implements slog.LogValuer. It omits the example keys.
 func (r *Report) LogValue() slog.Value {
 	attrs := []slog.Attr{
 		slog.String("cause", r.Cause), slog.String("plan", r.Plan), slog.String("scope", r.Scope),
@@ -105,6 +105,7 @@ func (r *Report) LogValue() slog.Value {
 		slog.Uint64("rows", r.Rows), slog.Uint64("listed", r.Listed), slog.Uint64("deleted", r.Deleted), slog.Uint64("put", r.Put),
 		slog.Duration("took", r.Ended.Sub(r.Began)),
 	}
+	attrs = append(attrs, slog.Any("decisions", r.Decisions))
 	if r.Error != "" {
 		attrs = append(attrs, slog.String("err", r.Error))
 	}

@@ -249,7 +249,7 @@ func (f *Follower) logAdoption(r *repair.Report) {
 
 // logDecisions logs the whole report of a repair or an audit at the debug level.
 func (f *Follower) logDecisions(what string, r *repair.Report) {
-	f.cfg.Logger.Debug("fold: details of the "+what, "report", r, "decisions", r.Decisions)
+	f.cfg.Logger.Debug("fold: details of the "+what, "report", r)
 }
 
 // withChanges returns attrs, followed by the log attributes for what a repair or an audit has changed.

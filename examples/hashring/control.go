@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/typedfold/fold"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -61,15 +62,25 @@ func control(ctx context.Context, name string, args []string, stdout, stderr io.
 			if err != nil {
 				return err
 			}
-			return leave(ctx, bucket, args[0], args[1:], stdout)
+			return retryConflicts(func() error { return leave(ctx, bucket, args[0], args[1:], stdout) })
 		}
 
 		bucket, err := natskv.Open(ctx, js, ring.Bucket, config)
 		if err != nil {
 			return err
 		}
-		return join(ctx, bucket, args[0], args[1:], weight, stdout)
+		return retryConflicts(func() error { return join(ctx, bucket, args[0], args[1:], weight, stdout) })
 	})
+}
+
+// retryConflicts repeats a command for as long as another writer changes its origins first. The command's context
+// bounds the retries.
+func retryConflicts(command func() error) error {
+	for {
+		if err := command(); !errors.Is(err, fold.ErrConflict) {
+			return err
+		}
+	}
 }
 
 // join writes all origins or none. pairs has the ID and the address of each.
@@ -78,11 +89,15 @@ func join(ctx context.Context, bucket kv.Bucket, ringName string, pairs []string
 	b := runtime.NewBatch(bucket)
 	for i := 0; i < len(pairs); i += 2 {
 		origin := &ringv1.Origin{Ring: ringName, OriginId: pairs[i], Address: pairs[i+1], Weight: weight}
-		_, err := checkOrigin(ctx, bucket, ringv1fold.OriginKey{Ring: ringName, OriginID: origin.OriginId})
-		if err != nil && !errors.Is(err, kv.ErrKeyNotFound) {
+		rev, hasLeft, err := checkOrigin(ctx, bucket, ringv1fold.OriginKey{Ring: ringName, OriginID: origin.OriginId})
+		switch {
+		case hasLeft || errors.Is(err, kv.ErrKeyNotFound):
+			w.CreateIn(b, origin)
+		case err != nil:
 			return err
+		default:
+			w.UpdateIn(b, origin, rev)
 		}
-		w.PutIn(b, origin)
 	}
 
 	if err := b.Commit(ctx); err != nil {
@@ -92,52 +107,57 @@ func join(ctx context.Context, bucket kv.Bucket, ringName string, pairs []string
 	return nil
 }
 
-// leave removes all origins or none. It can be repeated, but fails for an ID that the bucket does not know.
+// leave removes origins in one batch, and can be repeated. If the bucket does not know an ID, leave removes the others
+// and then fails.
 func leave(ctx context.Context, bucket kv.Bucket, ringName string, ids []string, out io.Writer) error {
 	w := ringv1fold.NewOriginWriter(bucket)
 	b := runtime.NewBatch(bucket)
+	var unknown error
 	for _, id := range ids {
 		key := ringv1fold.OriginKey{Ring: ringName, OriginID: id}
-		hasLeft, err := checkOrigin(ctx, bucket, key)
+		rev, hasLeft, err := checkOrigin(ctx, bucket, key)
 		switch {
 		case errors.Is(err, kv.ErrKeyNotFound):
-			return fmt.Errorf("ring %q has no origin %q; nothing was removed", ringName, id)
+			unknown = errors.Join(unknown, fmt.Errorf("ring %q has no origin %q", ringName, id))
 		case err != nil:
 			return err
 		case hasLeft:
 			fmt.Fprintf(out, "ring %s: %s has already left\n", ringName, id)
 		default:
-			w.DeleteIn(b, key)
+			w.DeleteIn(b, key, runtime.At(rev))
 		}
 	}
 	if b.Len() == 0 {
-		return nil
+		return unknown
 	}
 
 	if err := b.Commit(ctx); err != nil {
 		return err
 	}
 	fmt.Fprintf(out, "ring %s: leave of %d, at revision %d\n", ringName, b.Len(), b.Revision().Seq())
-	return nil
+	return unknown
 }
 
-// checkOrigin reports whether an origin was deleted, and returns kv.ErrKeyNotFound for an unknown one.
+// checkOrigin returns an origin's revision and whether it was deleted, or kv.ErrKeyNotFound for an unknown one.
 // It fails for a registered origin: its session would undo a leave, and after a join the row would outlive a crash.
-func checkOrigin(ctx context.Context, bucket kv.Bucket, key ringv1fold.OriginKey) (hasLeft bool, err error) {
+// Callers write at that revision, since the origin may register after the check.
+func checkOrigin(
+	ctx context.Context, bucket kv.Bucket, key ringv1fold.OriginKey,
+) (rev ringv1fold.OriginRev, hasLeft bool, err error) {
 	encoded, err := key.AppendKey(nil)
 	if err != nil {
-		return false, err
+		return rev, false, err
 	}
 	entry, err := bucket.Entry(ctx, string(encoded))
 	if err != nil {
-		return false, err
+		return rev, false, err
 	}
 
 	var origin ringv1.Origin
 	isRegistered := proto.Unmarshal(entry.Value, &origin) == nil && origin.GetSession() != ""
 	if isRegistered {
-		return false, fmt.Errorf("origin %q of ring %q is registered by a process, so nothing was changed; "+
+		return rev, false, fmt.Errorf("origin %q of ring %q is registered by a process, so nothing was changed; "+
 			"stop that process, or wait for its TTL if it has died", key.OriginID, key.Ring)
 	}
-	return entry.IsTombstone(), nil
+	return runtime.NewRev(key, entry.Version.Seq()), entry.IsTombstone(), nil
 }

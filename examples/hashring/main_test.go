@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/nats-io/nats.go/jetstream"
@@ -20,6 +21,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/fleet"
+	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 
 	ringv1 "github.com/typedfold/fold/examples/hashring/gen/ring/v1"
@@ -100,6 +102,11 @@ func TestReadme(t *testing.T) {
 		_, o2 := ms["o2"]
 		return !o2 && ms["o5"] == ring.Member{ID: "o5", Address: "10.0.0.5:80", Weight: 2}
 	})
+
+	reweigh := strings.Fields("join cdn o5 10.0.0.5:80 --weight 3 --server " + nats)
+	testkit.Must(t, run(t.Context(), reweigh, io.Discard, io.Discard))
+	c.Printed(t, regexp.MustCompile("o5 is now at 10.0.0.5:80 with weight 3"))
+
 	if err := c.End(t); err != nil {
 		t.Errorf("serve: %v\n%s", err, &c.Stderr)
 	}
@@ -159,7 +166,9 @@ func TestCommandsReportWhatTheyHaveDone(t *testing.T) {
 	}{
 		{"join cdn o1 a:80 o2 b:80 --weight 100000", "join of 2", false},
 		{"join cdn o2 b:80 --weight 4294967296", "from 0 to 4294967295", true},
-		{"leave cdn o1 02", `no origin "02"`, true},
+		{"leave cdn 02 o1", `no origin "02"`, true},
+		{"leave cdn o1", "o1 has already left", false},
+		{"join cdn o1 a:80", "join of 1", false},
 		{"leave cnd o1", `ring "cnd" has no origin`, true},
 		{"leave cdn o1 live", "is registered", true},
 		{"join cdn o3 c:80 live b:80", "is registered", true},
@@ -184,6 +193,43 @@ func TestCommandsReportWhatTheyHaveDone(t *testing.T) {
 	}
 	testkit.Must(t, origin.End(t))
 	testkit.Must(t, node.End(t))
+}
+
+// racedBucket calls afterRead between a read and its return.
+type racedBucket struct {
+	*natskv.Bucket
+	afterRead func()
+}
+
+func (b racedBucket) Entry(ctx context.Context, key string) (kv.Entry, error) {
+	defer b.afterRead()
+	return b.Bucket.Entry(ctx, key)
+}
+
+func TestAnOriginThatRegistersDuringACommandIsKept(t *testing.T) {
+	srv := natstest.New(t)
+	nc := testkit.Value(srv.Connect())
+	defer nc.Close()
+	ctx := testkit.Context(t)
+	bucket := testkit.Value(natskv.Open(ctx, testkit.Value(jetstream.New(nc)), ring.Bucket, natskv.BucketConfig{}))
+	testkit.Must(t, join(ctx, bucket, "cdn", []string{"changing", "a:80", "leaving", "a:80"}, 1, io.Discard))
+
+	for _, id := range []string{"new", "changing", "leaving"} {
+		var origin *exampletest.Command
+		raced := &racedBucket{bucket, sync.OnceFunc(func() {
+			origin = startOrigin(t, "register cdn "+id+" b:80 --server "+srv.URL())
+		})}
+		err := retryConflicts(func() error {
+			if id == "leaving" {
+				return leave(ctx, raced, "cdn", []string{id}, io.Discard)
+			}
+			return join(ctx, raced, "cdn", []string{id, "c:80"}, 1, io.Discard)
+		})
+		if err == nil || !strings.Contains(err.Error(), "is registered") {
+			t.Errorf("%s: got %v, want the refusal of a registered origin", id, err)
+		}
+		testkit.Must(t, origin.End(t))
+	}
 }
 
 func TestNodesOfOneHostJoinTheFleet(t *testing.T) {

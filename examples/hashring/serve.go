@@ -91,13 +91,20 @@ func defaultName(addr string) string {
 	return host + "-" + port
 }
 
-// printChanges has the demo print the origins that come and go.
+// printChanges has the demo print the origins that join, change and leave.
 func printChanges(w io.Writer) fold.Option {
+	joined := map[ringv1fold.OriginKey]bool{}
 	return fold.Follow(func(_ context.Context, c fold.Changes) error {
 		for _, e := range fold.Events(c, ringv1fold.OriginDesc) {
-			if e.New == nil {
+			switch {
+			case e.New == nil:
+				delete(joined, e.Key)
 				fmt.Fprintf(w, "ring %s: %s has left\n", e.Key.Ring, e.Key.OriginID)
-			} else {
+			case joined[e.Key]:
+				fmt.Fprintf(w, "ring %s: %s is now at %s with weight %d\n",
+					e.Key.Ring, e.Key.OriginID, e.New.GetAddress(), e.New.GetWeight())
+			default:
+				joined[e.Key] = true
 				fmt.Fprintf(w, "ring %s: %s has joined with weight %d\n",
 					e.Key.Ring, e.Key.OriginID, e.New.GetWeight())
 			}

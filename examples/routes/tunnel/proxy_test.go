@@ -7,6 +7,7 @@ import (
 	"log"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
@@ -109,6 +110,33 @@ func TestConcurrentRequestsReuseConnections(t *testing.T) {
 	if got := next.StreamID() / 2; got != visitors {
 		t.Errorf("the router has opened %d streams, want %d", got, visitors)
 	}
+}
+
+func TestTheAgentReusesAConnectionAndClosesItWhenIdle(t *testing.T) {
+	t.Parallel()
+	var closed sync.Map // by the answer that the connection got
+	service := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+		fmt.Fprint(w, req.RemoteAddr)
+	}))
+	service.Config.ConnState = func(conn net.Conn, state http.ConnState) {
+		if state == http.StateClosed { // by the agent, since the service has no idle timeout
+			closed.Store("200 "+conn.RemoteAddr().String(), true)
+		}
+	}
+	service.Start()
+	t.Cleanup(service.Close)
+	s := newSite(t)
+	s.connectAgent(t, agent{router: s.url, host: shop, token: "old", origin: service.Listener.Addr().String()})
+
+	var reused string
+	eventually(t, "two requests on one connection", func() bool { // a pause may outlast maxOriginIdle
+		reused = get(t, s.url, shop)
+		return get(t, s.url, shop) == reused
+	})
+	eventually(t, "the end of the idle connection", func() bool {
+		_, isClosed := closed.Load(reused)
+		return isClosed
+	})
 }
 
 func TestOnlyGRPCReachesTheServiceOverHTTP2(t *testing.T) {

@@ -3,13 +3,16 @@ package foldtest_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 
 	"github.com/typedfold/fold"
+	"github.com/typedfold/fold/foldtest"
 	"github.com/typedfold/fold/internal/testkit"
 	spelledv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/spelled/v1"
 	spelled "github.com/typedfold/fold/internal/testkit/foldtest/gen/spelled/v1/spelledv1fold"
+	"github.com/typedfold/fold/internal/testkit/rig"
 	runtime "github.com/typedfold/fold/runtime"
 )
 
@@ -127,6 +130,11 @@ func TestADeleteInAnotherSpellingIsRefused(t *testing.T) {
 			t.Errorf("DeleteIn: got %v, want %v", got, want)
 		}
 
+		got := table.Delete(w.ctx, key("shop"), runtime.At(runtime.NewRev(key("shop"), 1)))
+		if !errors.Is(got, fold.ErrConflict) || errors.Is(got, runtime.ErrDuplicate) {
+			t.Errorf("a conditional Delete: got %v, want only a conflict", got)
+		}
+
 		testkit.Must(t, table.Delete(w.ctx, key("SHOP"))) // a repeat
 		testkit.Must(t, table.Delete(w.ctx, key("shop."), runtime.Purge()))
 		testkit.Must(t, table.Delete(w.ctx, key("other")))
@@ -134,4 +142,24 @@ func TestADeleteInAnotherSpellingIsRefused(t *testing.T) {
 		testkit.Must(t, table.Delete(w.ctx, spelled.LooseKey{Tenant: "u", Host: "shop", ID: 7}))
 		testkit.Must(t, deleteAll("shop", "Shop"))
 	})
+}
+
+func TestADeleteOfARangeInAnotherSpellingIsRefused(t *testing.T) {
+	const options = `bucket: "ranges" index: {name: "by_id" cidr: "id"}`
+	desc := rig.ItemOf(t, "ranges", fmt.Sprintf(rig.ItemTable, options)).Desc()
+	schema := runtime.NewSchema("ranges", func(b *runtime.Binder) *runtime.Writer[rig.ItemKey, *rig.Item] {
+		runtime.BindTable(b, desc)
+		return runtime.BindWriter(b, desc)
+	})
+	table := foldtest.Open(t, schema).Tables
+	ctx := testkit.Context(t)
+	create := func(row *rig.Item, _ bool) (*rig.Item, error) { return row, nil }
+
+	for stored, other := range map[string]string{"10.0.0.1/32": "10.0.0.1", "2001:db8::/32": "2001:DB8:0::/32"} {
+		rev := testkit.Value(table.Mutate(ctx, rig.ItemKey{ID: stored}, create))
+		if got := table.Delete(ctx, rig.ItemKey{ID: other}); !errors.Is(got, runtime.ErrDuplicate) {
+			t.Errorf("Delete of %s beside %s: got %v, want %v", other, stored, got, runtime.ErrDuplicate)
+		}
+		testkit.Must(t, table.Delete(ctx, rig.ItemKey{ID: stored}, runtime.At(rev)))
+	}
 }

@@ -43,7 +43,11 @@ func (l *transcript) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
+// openFailed may be logged any number of times while a server stops or starts.
+const openFailed = `level=WARN msg="fold: opening the watch failed"`
+
 // expect waits for as many lines as it is given, and compares them with those since its last call.
+// It ignores openFailed unless that is wanted.
 func (l *transcript) expect(t *testing.T, step string, want ...string) {
 	t.Helper()
 	var got []string
@@ -56,7 +60,11 @@ func (l *transcript) expect(t *testing.T, step string, want ...string) {
 	testkit.EventuallyWithin(t, time.Minute, step+" is logged", func() bool {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		got = append(got, l.lines...)
+		for _, line := range l.lines {
+			if line != openFailed || slices.Contains(want, line) {
+				got = append(got, line)
+			}
+		}
 		l.lines = nil
 		return len(got) >= len(want)
 	})
@@ -118,7 +126,7 @@ func TestLogAtTheDefaultLevel(t *testing.T) {
 	put(nodetest.Open(t, s, t.TempDir(), nodetest.Create, nodetest.NoBallast), 4)
 	open()
 	log.expect(t, "a refused repair",
-		`level=WARN msg="fold: opening the watch failed"`,
+		openFailed,
 		`level=ERROR msg="fold: stopped applying updates" revision=3`)
 
 	log.mu.Lock()

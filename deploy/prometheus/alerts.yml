@@ -73,14 +73,12 @@ groups:
       - record: fold:problem
         expr: fold_reconcile_failing_keys > 0 or fold_reconcile_after_first_pass_failing == 1 or fold_reconcile_busy_seconds > 600
         labels: {problem: FoldReconcileFailing}
+      # A strict node is also uncounted while it starts and while NATS is down. The second term finds the one that only lacks its roster.
       - record: fold:problem
         expr: fold_condition{alert="FoldImpaired"} == 1
-        labels: {problem: FoldImpaired}
-      # A strict node is also uncounted while it starts and while NATS is down. This finds the one that only lacks its roster.
-      - record: fold:problem
-        expr: fold_condition{condition="uncounted"} == 1
-          and ignoring (condition, alert) fold_watch_up == 1
-          and ignoring (condition, alert, state) fold_state{state="live"} == 1
+          or (fold_condition{condition="uncounted"} == 1
+            and ignoring (condition, alert) fold_watch_up == 1
+            and ignoring (condition, alert, state) fold_state{state="live"} == 1)
         labels: {problem: FoldImpaired}
       - record: fold:problem
         expr: last_over_time(fold_ready[1d]) and on (namespace, job, instance) up == 0
@@ -265,7 +263,7 @@ groups:
         expr: count by (namespace, job, bucket, fold, problem) (fold:problem{problem="FoldNotInFleet"} and fold:problem offset 5m)
         labels: {severity: warning}
         annotations:
-          summary: Fold {{ $labels.fold }} has not joined its fleet, on {{ $value }} of its nodes
+          summary: The fleet heartbeats of fold {{ $labels.fold }} fail, on {{ $value }} of its nodes
           nodes: *nodes
           description: fold wait may not wait for these nodes. fold status shows the reason.
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldnotinfleet

@@ -7,23 +7,18 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
-var (
-	update = flag.Bool("update", false, "record the costs that have changed in "+costsFile)
-	strict = flag.Bool("strict", false, "fail for the known failures too")
-)
+var update = flag.Bool("update", false, "record the costs that have changed in "+costsFile)
 
 const root = "../../.."
 
@@ -62,19 +57,6 @@ var layouts = []layout{
 
 var writeSteps = []string{"put", "create", "update", "mutate", "delete", "conflict", "decline", "race", "batch", "sync"}
 
-// knownFailures has the faults that are not mended yet, by patterns of LAYOUT/STEP. Such a step runs, but can't fail
-// the test without -strict, and has no recorded cost.
-var knownFailures = map[string]string{}
-
-func knownFailure(cell string) (why string) {
-	for pattern, why := range knownFailures {
-		if testkit.Value(path.Match(pattern, cell)) && !*strict {
-			return why
-		}
-	}
-	return ""
-}
-
 func (l layout) steps() []step {
 	return slices.DeleteFunc(slices.Clone(steps), func(s step) bool {
 		return l.only != nil && !slices.Contains(l.only, s.name)
@@ -112,16 +94,13 @@ func TestLayouts(t *testing.T) {
 // check runs a step, and compares its outcome with the manual and its cost with the table.
 func (w *world) check(t *testing.T, s step, want outcome, costs *costTable) {
 	at := cell{s.name, w.name}
-	why, bound := knownFailure(w.name+"/"+s.name), testkit.Patience
-	switch {
-	case want == fails || want == waits:
+	bound := testkit.Patience
+	if want == fails || want == waits {
 		bound = shortBound
-	case why != "":
-		bound = 25 * time.Second // a write whose deadline is within the max age of 20 s takes another path
 	}
 	r := w.newRun(t, s, bound)
 	defer func() {
-		if err := r.close(); err != nil && why == "" {
+		if err := r.close(); err != nil {
 			t.Error(err)
 		}
 	}()
@@ -131,9 +110,6 @@ func (w *world) check(t *testing.T, s step, want outcome, costs *costTable) {
 		err = r.judge(want)
 	}
 	switch {
-	case why != "":
-		costs.set(at, nil)
-		t.Logf("known failure: %s; this time: %v", why, err)
 	case err != nil:
 		t.Fatal(err)
 	case r.measured == nil || want != works:

@@ -134,8 +134,8 @@ func TestGuideChangesAKeyPattern(t *testing.T) {
 func TestGuideMovesEvictedRows(t *testing.T) {
 	testkit.Long(t)
 	w, commands := newCopyWorld(t)
-	reference := string(testkit.Value(os.ReadFile("../../docs/reference/schema-changes.md")))
-	_, section, _ := strings.Cut(reference, "\n## Moving evicted rows\n")
+	guide := string(testkit.Value(os.ReadFile("../../docs/guides/schema-changes.md")))
+	_, section, _ := strings.Cut(guide, "\n## Moving evicted rows\n")
 	putBack := regexp.MustCompile("(?s)```sh\n(.*?)```").FindStringSubmatch(section)[1]
 
 	w.node(t, w.dir+"/store")

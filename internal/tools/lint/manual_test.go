@@ -8,27 +8,32 @@ import (
 )
 
 func TestIndexListsEveryPage(t *testing.T) {
-	index := read(t, "docs/README.md")
 	for _, file := range documents(t) {
 		if !under(file, "docs/guides", "docs/reference", "docs/streams") {
 			continue
 		}
-		if !strings.Contains(index, "]("+strings.TrimPrefix(file, "docs/")+")") {
-			t.Errorf("docs/README.md has no link to %s", file)
+
+		dir := "docs/"
+		if under(file, "docs/streams") && file != "docs/streams/README.md" {
+			dir = "docs/streams/" // streams have an index of their own
+		}
+		if !strings.Contains(read(t, dir+"README.md"), "]("+strings.TrimPrefix(file, dir)+")") {
+			t.Errorf("%sREADME.md has no link to %s", dir, file)
 		}
 	}
 }
 
-// TestGuidesTeachOneWay keeps the other ways to do a job in the reference, the runbook and the steps of an upgrade.
+// readingPath lists the pages that a new user reads, in order.
+var readingPath = strings.Fields(`README.md docs/install.md docs/start.md docs/concepts.md docs/guides/schema.md
+	docs/guides/reading.md docs/guides/writers.md docs/guides/hooks.md docs/guides/testing.md
+	docs/guides/production.md`)
+
+// TestGuidesTeachOneWay keeps the other ways to do a job out of the pages that a new user reads.
 func TestGuidesTeachOneWay(t *testing.T) {
-	exempt := []string{"docs/guides/operating.md", "docs/guides/upgrading.md"}
 	otherWays := regexp.MustCompile(`fold wait .*--(since|current|mark)|put-back|restore-bucket|fleet create|OpenSession|Campaign`)
-	for _, file := range documents(t) {
-		if slices.Contains(exempt, file) || !under(file, "README.md", tutorial, "docs/guides") {
-			continue
-		}
+	for _, file := range readingPath {
 		if found := otherWays.FindAllString(read(t, file), -1); found != nil {
-			t.Errorf("%s has %q; move that to the reference", file, found)
+			t.Errorf("%s has %q; move that to the page of its subject", file, found)
 		}
 	}
 }
@@ -61,16 +66,20 @@ func TestArchitectureMapsThePackages(t *testing.T) {
 // Released programs and alert rules print these links. So the pages keep their names, and the runbook its headings.
 func TestPrintedLinksStillLeadSomewhere(t *testing.T) {
 	for _, file := range strings.Fields(`deploy/README.md deploy/nova.md docs/guides/adopting.md docs/guides/buf.md
-		docs/guides/repair.md docs/reference/options.md`) {
+		docs/guides/repair.md docs/guides/stateless.md docs/reference/options.md`) {
 		if !exists(file) {
 			t.Errorf("there is no %s", file)
 		}
 	}
+	if !slices.Contains(anchors(read(t, "docs/guides/buckets.md")), "delete-markers") {
+		t.Error("docs/guides/buckets.md has no heading #delete-markers")
+	}
+
 	headings := anchors(read(t, "docs/guides/operating.md"))
 	for _, anchor := range strings.Fields(`a-node-has-wrong-rows foldauditpending foldbehind folddisklow foldexportold
 		foldflushfailing foldhookstuck foldimpaired foldmasschange foldmassdelete foldnodesmissing foldnoleader
 		foldnotinfleet foldreconcilefailing foldregistrationfailing foldrejected foldsetaside foldsidefailing
-		foldstopped foldstoredamaged foldunconfirmed foldunmatched foldwatchdown novanotready`) {
+		foldstopped foldstoredamaged foldunconfirmed foldunmatched foldwatchdown novanotready foldbucketfilling`) {
 		if !slices.Contains(headings, anchor) {
 			t.Errorf("the runbook has no heading #%s", anchor)
 		}

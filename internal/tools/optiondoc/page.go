@@ -83,7 +83,7 @@ func (w *writer) message(m protoreflect.MessageDescriptor) {
 	w.text(w.comment(m))
 	for i := range m.Fields().Len() {
 		f := m.Fields().Get(i)
-		fmt.Fprintf(&w.out, "\n### %s.%s\n\n%s, field %d.\n", m.Name(), f.Name(), typeOf(f), f.Number())
+		fmt.Fprintf(&w.out, "\n### %s.%s\n\nType: %s\n", m.Name(), f.Name(), typeOf(f))
 		text := w.comment(f)
 		for _, part := range []string{"\nDefault: ", "\nChanged: "} {
 			if !strings.Contains(text, part) {
@@ -97,10 +97,10 @@ func (w *writer) message(m protoreflect.MessageDescriptor) {
 func (w *writer) enum(e protoreflect.EnumDescriptor) {
 	fmt.Fprintf(&w.out, "\n## %s\n", e.Name())
 	w.text(w.comment(e))
-	w.out.WriteString("\n| Value | Number | Meaning |\n|---|---|---|\n")
+	w.out.WriteString("\n| Value | Meaning |\n|---|---|\n")
 	for i := range e.Values().Len() {
 		v := e.Values().Get(i)
-		fmt.Fprintf(&w.out, "| `%s` | %d | %s |\n", v.Name(), v.Number(), w.cell(v))
+		fmt.Fprintf(&w.out, "| `%s` | %s |\n", v.Name(), w.cell(v))
 	}
 }
 

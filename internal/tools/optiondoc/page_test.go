@@ -30,7 +30,7 @@ func TestPageIsCurrent(t *testing.T) {
 	}
 }
 
-// TestPageOf: every option appears with its number, names are formatted as code, and a missing comment is an error.
+// TestPageOf: every option appears with its type, names are formatted as code, and a missing comment is an error.
 func TestPageOf(t *testing.T) {
 	const head = "// About the file.\n//\n// Rules:\n//\n//   - ONE: a rule\n//     of two lines.\nsyntax = \"proto3\"; package fold.v1; import \"google/protobuf/descriptor.proto\";\n"
 	const rest = `
@@ -72,7 +72,7 @@ Table is a table.
 
 ### Table.one_thing
 
-repeated [Kind](#kind), field 7.
+Type: repeated [Kind](#kind)
 
 The kinds, ` + "`[a-z_]+` as by_kind | `{x...}`" + `.
 
@@ -84,10 +84,10 @@ The kinds, ` + "`[a-z_]+` as by_kind | `{x...}`" + `.
 
 Kind is a kind.
 
-| Value | Number | Meaning |
-|---|---|---|
-| ` + "`KIND_UNSPECIFIED`" + ` | 0 | None \| all. |
-| ` + "`KIND_ONE`" + ` | 1 | One, a ` + "`fold.Time`" + `. |
+| Value | Meaning |
+|---|---|
+| ` + "`KIND_UNSPECIFIED`" + ` | None \| all. |
+| ` + "`KIND_ONE`" + ` | One, a ` + "`fold.Time`" + `. |
 `
 	if d := cmp.Diff(intro+want, got); d != "" {
 		t.Errorf("-want +have:\n%s", d)

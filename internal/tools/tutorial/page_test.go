@@ -29,6 +29,7 @@ var (
 // parse reads the steps of a page in their order.
 func parse(page string) (steps []step, err error) {
 	last := 0
+	files := map[string]string{} // the latest text of each
 	for _, m := range fenced.FindAllStringSubmatchIndex(page, -1) {
 		before, lang, text := page[last:m[0]], page[m[2]:m[3]], page[m[4]:m[5]]
 		last = m[1]
@@ -43,6 +44,14 @@ func parse(page string) (steps []step, err error) {
 			steps[len(steps)-1].prints = strings.Split(strings.TrimSuffix(text, "\n"), "\n")
 			continue
 		case name != nil && filepath.IsLocal(name[1]):
+			if lang == "diff" {
+				text, err = applyHunk(files[name[1]], text)
+				if err != nil {
+					return nil, fmt.Errorf("line %d: %w", s.line, err)
+				}
+			}
+
+			files[name[1]] = text
 			s.file, s.text = name[1], text
 			s.fromInit = strings.Contains(name[0], "that init wrote")
 		default:
@@ -51,6 +60,24 @@ func parse(page string) (steps []step, err error) {
 		steps = append(steps, s)
 	}
 	return steps, nil
+}
+
+// applyHunk returns text as changed by one hunk of a diff, which must match in exactly one place.
+func applyHunk(text, hunk string) (string, error) {
+	var before, after strings.Builder
+	for line := range strings.Lines(hunk) {
+		if line[0] != '+' {
+			before.WriteString(line[1:])
+		}
+		if line[0] != '-' {
+			after.WriteString(line[1:])
+		}
+	}
+
+	if n := strings.Count(text, before.String()); n != 1 {
+		return "", fmt.Errorf("the diff matches the file in %d places, want 1", n)
+	}
+	return strings.Replace(text, before.String(), after.String(), 1), nil
 }
 
 // asksOnly reports whether the commands change nothing, so that they may be run until they print what the page says.

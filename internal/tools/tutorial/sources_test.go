@@ -21,7 +21,9 @@ import (
 
 const (
 	repository = "../../.."
-	// fromCheckout and fromCommit are the page's two ways to run init.
+	// installPage says how to get fold without a checkout.
+	installPage = repository + "/docs/install.md"
+	// fromCheckout and fromCommit are the manual's two ways to run init.
 	fromCheckout = `go run -C "$FOLD" ./cmd/protoc-gen-fold init "$PWD"`
 	fromCommit   = "go run " + module + "/cmd/protoc-gen-fold@$COMMIT init"
 	// fromGo is the page's way to write the first row without the fold command.
@@ -46,14 +48,14 @@ func TestFromAGitURL(t *testing.T) {
 func TestFromAPrivateURL(t *testing.T) {
 	testkit.Long(t)
 	t.Parallel()
-	text, err := os.ReadFile(page)
+	text, err := os.ReadFile(installPage)
 	settings := regexp.MustCompile("(?m)^1\\. `(git config .*?)`.*\n2\\. `(.*?)`").FindStringSubmatch(string(text))
 	if err != nil || settings == nil {
-		t.Fatalf("%s lacks the two settings: %v", page, err)
+		t.Fatalf("%s lacks the two settings: %v", installPage, err)
 	}
 	move := regexp.MustCompile("`(go mod edit -dropreplace .*?)`").FindStringSubmatch(string(text))
 	if move == nil {
-		t.Fatalf("%s does not say how to leave a checkout", page)
+		t.Fatalf("%s does not say how to leave a checkout", installPage)
 	}
 	origin, home, project := t.TempDir(), t.TempDir(), t.TempDir()
 	writeFile(t, filepath.Join(origin, "go.mod"), []byte("module "+module+"\n"))
@@ -84,8 +86,8 @@ func commitAll(t *testing.T, dir string) {
 func TestFromAModuleZip(t *testing.T) {
 	testkit.Long(t)
 	t.Parallel()
-	if text, err := os.ReadFile(page); err != nil || !bytes.Contains(text, []byte(fromCommit)) {
-		t.Fatalf("%s lacks %q: %v", page, fromCommit, err)
+	if text, err := os.ReadFile(installPage); err != nil || !bytes.Contains(text, []byte(fromCommit)) {
+		t.Fatalf("%s lacks %q: %v", installPage, fromCommit, err)
 	}
 	// The version is part of a path in the module cache, so it must be stable too. The lock of dir covers it.
 	dir := stableDir(t)

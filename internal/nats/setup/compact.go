@@ -23,7 +23,7 @@ const (
 	// PurgesFlag is the flag that sets CompactOptions.IncludePurges.
 	PurgesFlag = "--include-purges"
 
-	markersGuide = `"Delete markers" in docs/guides/buckets.md`
+	markersGuide = `"Delete markers" in docs/guides/deleted-keys.md`
 )
 
 // CompactOptions configures a compaction.

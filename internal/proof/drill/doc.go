@@ -1,5 +1,5 @@
-// Package drill tests the runbook in docs/guides/operating.md. Each test causes an incident for a router process, waits for
-// the metric and the log line, and runs the guide's shell blocks unchanged.
+// Package drill tests the runbook in docs/guides/operating.md, and the procedures that it links to. Each test causes
+// an incident for a router process, waits for the metric and the log line, and runs the guide's shell blocks unchanged.
 //
 // The fold and nats commands are the real ones. systemctl is a stand-in that controls the test's own processes, and the
 // router's disk is a directory with a quota. The steps of docs/guides/kubernetes.md run too, with a stand-in for

@@ -84,11 +84,11 @@ func (l *layout) host(srv *natstest.Server) *node {
 	return &node{site: l.site, dir: dir, env: []string{"PATH=" + bin, "HOME=" + dir, "NATS_URL=" + srv.URL(), "NATS_TIMEOUT=1m"}}
 }
 
-// mirror creates a site's mirror as deploy/README.md says.
+// mirror creates a site's mirror as docs/guides/sites.md says.
 func (l *layout) mirror(leaf *natstest.Server) {
-	readme, err := os.ReadFile(root + "/deploy/README.md")
+	guide, err := os.ReadFile(root + "/docs/guides/sites.md")
 	testkit.Must(l, err)
-	l.host(leaf).sh(regexp.MustCompile(`(?m)^fold bucket create .*--mirror.*$`).FindString(string(readme)))
+	l.host(leaf).sh(regexp.MustCompile(`(?m)^fold bucket create .*--mirror.*$`).FindString(string(guide)))
 }
 
 func (l *layout) node(srv *natstest.Server, name, dir string, opts ...fold.Option) *fold.DB[routesv1fold.EdgeTables] {

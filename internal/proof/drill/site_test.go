@@ -293,10 +293,23 @@ func (s *site) contains(text string, parts ...string) {
 
 var shellBlock = regexp.MustCompile("(?s)```sh\n(.*?)```")
 
+// runbookPages lists the runbook and the guides that hold its longer procedures.
+var runbookPages = []string{"operating.md", "lost-bucket.md", "backups.md", "sites.md", "deleted-keys.md"}
+
 // section returns the runbook's text from a heading to the next.
 func (s *site) section(heading string) string {
 	s.Helper()
-	return s.sectionOf("operating.md", heading)
+
+	for _, file := range runbookPages {
+		guide, err := os.ReadFile(root + "/docs/guides/" + file)
+		testkit.Must(s, err)
+		if strings.Contains(string(guide), "## "+heading+"\n") {
+			return s.sectionOf(file, heading)
+		}
+	}
+
+	s.Fatalf("none of %v has the heading %q", runbookPages, heading)
+	return ""
 }
 
 // sectionOf is section for any guide.

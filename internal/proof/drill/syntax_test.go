@@ -15,7 +15,7 @@ import (
 func TestRunbookIsValidShell(t *testing.T) {
 	testkit.Long(t)
 	var blocks [][]string
-	for _, file := range []string{"operating.md", "kubernetes.md"} {
+	for _, file := range append([]string{"kubernetes.md"}, runbookPages...) {
 		guide, err := os.ReadFile(root + "/docs/guides/" + file)
 		testkit.Must(t, err)
 		blocks = append(blocks, shellBlock.FindAllStringSubmatch(string(guide), -1)...)

@@ -40,6 +40,22 @@ var (
 //
 // A Create of a row that the session does not own yet fails while the node can't apply updates or serve its rows. That leaves
 // the name to a healthy node.
+//
+// # Changes to its rows
+//
+// A session restores a row by calling its function, if somebody else deletes the row or if a write under one of the
+// session's earlier IDs arrives late. Without a function, it logs the loss. The function is not called if the session
+// itself deletes a row, or if a row written with Put expires.
+//
+// A row that another session has overwritten belongs to that session. Delete, DeleteIn and the end of this session
+// leave it alone.
+//
+// A write without a session stores the owner field as given, and cleaners never delete a row without a session ID.
+// The previous owner logs a warning, at most hourly.
+//
+// The function may Create a row that the session already owns. For an unchanged row without a TTL, this takes one
+// read and no write, so it works in a full bucket, unless the node writes through a mirror or the batch changes
+// another row.
 type Session struct {
 	s *owners.Session
 	f *Fold

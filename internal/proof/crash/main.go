@@ -3,6 +3,16 @@
 //
 //	go run ./internal/proof/crash
 //	go run ./internal/proof/crash -only power/pebble/sync -seed 3
+//
+// It cuts the power of an in-memory disk at each operation and keeps a random part of the unsynced data. It also
+// truncates files, flips bits, fails file operations and kills processes. The store must then open with exactly the
+// rows of its cursor, or report damage. That cursor must not be older than the last one that the store reported as
+// durable.
+//
+// Two outcomes are allowed and counted. A disk that loses a synced tail gives an older fold (docs/adr/stores.md says
+// why that is harmless). Pebble itself may end the process, as when it can't sync its directory.
+//
+// In a replay on Pebble, background work can shift the fault to a neighbouring operation.
 package main
 
 import (

@@ -1,5 +1,14 @@
-// Package dst plays fault schedules over the real loop of package fold: stories of a log and of a fold that has to be
-// repaired, or must not be, each with faults of the store at every apply, faults of the log at every call, orders of
-// delivery, sizes of a batch, and exports meanwhile. All of it runs in virtual time, on a simulated log and on stores
-// whose files are in memory. Its tests are all there is; a schedule that goes wrong prints the line that plays it again.
+// Package dst runs the real follower, repairs, tables and stores over a simulated bucket in virtual time. A story is
+// a scenario such as an expired cursor. A schedule is a story with one way of delivering updates, and with faults at
+// chosen commits of the store or calls of the bucket.
+//
+// "make dst" runs single faults and a sample of pairs, mostly on logstore. "make dst-deep" runs every pair, and
+// triples. They check the fold's promise (docs/internals/correctness.md) after each commit, and that the fold, its
+// hooks and an import of each export reach the true state. If the bucket breaks its contract, the fold must be
+// correct, have a pending audit, or stop.
+//
+// A failed schedule prints the command that replays it. One that delivers updates one by one replays exactly. Others
+// may need several tries.
+//
+// The tests TestOpen... do the same for fold.Open on Pebble, with faults in the log and in the file system.
 package dst

@@ -1,7 +1,35 @@
 // Package life runs every feature of fold at once, on three nats-servers and ten nodes, through the events of a fleet's life.
-// Package judge then checks the guarantees. docs/internals/testing.md describes it.
+// Package judge then checks the guarantees.
 //
 // The nodes and the trials are this program again, so its main function must call node.Main and trial.Main first.
+//
+// The nodes use every feature of the root package, with the roles of "fold permissions", in a small account. One node
+// has InMemory and AllowEmptyStart. It takes part in every event that needs no directory. Each bucket has a row that
+// is rewritten several times a second. Two begin with old delete markers, 2,500 in all, which one event compacts.
+//
+//	make life SEED=3 TIME=10m
+//
+// A lane is a sequence of events, such as killing a server or damaging a store. Lanes run concurrently. lanes in
+// plan.go lists the events, one function each.
+//
+// A trial is an event that needs an exact order of steps, or a bucket that the fleet does not use. It gets its own
+// process and single server. The trials are in package trial, and their expectations in judge/trials.go.
+//
+// Each process records its calls, and what it reads right after them. Package judge checks those records against the
+// guarantees, and shares no code with the product. The run fails if a check has found nothing to examine. Within a
+// minute of the last event, the whole fleet must also have recovered unaided.
+//
+// TestEveryGuaranteeIsChecked fails if a guarantee has neither a check in the judge nor a named test elsewhere.
+//
+// # Planted faults
+//
+//	make life-mutants ONLY=lease,trim
+//
+// A mutant is a fault planted in the product, and listed in internal/proof/life/mutants/list.go. An entry names a
+// place in a file, the statements to add there, an event, and the specific check that must then fail.
+//
+// "make test" checks that each guarantee has a mutant, and that each place still exists. If you move such code,
+// change the entry and run that mutant.
 package life
 
 import (

@@ -3,6 +3,20 @@
 // replays it in a test.
 //
 // Models are written in Go and call production code for their decisions, so the results apply to that code.
+//
+// A model simulates the bucket, disks and clocks. TestModelledDecisionsShip fails if only models call one of the
+// product's pure functions. A model's properties use its own record of writes, never the code under test. A model
+// also fails if its search is cut off, or if a "sometimes" property is never reached. The comment at the top of each
+// model says what it covers.
+//
+// A mutation is a deliberate bug in a model: one false input, or one missing step. It must violate the property that
+// it names, which shows that the property can fail.
+//
+//	go run ./internal/proof/modelcheck/cmd/models -run '^repair'              # models whose names match
+//	go run ./internal/proof/modelcheck/cmd/models -mutants -run 'livewatch/'  # mutations whose names match
+//
+// A counterexample prints a call such as modelcheck.RequireReplay(t, m, []int{0, 2, 1}). Paste it into a test in
+// package models, with m set to the named model.
 package modelcheck
 
 // Model is a state machine and its properties. Its functions are called concurrently: they must share no mutable state, and

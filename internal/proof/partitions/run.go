@@ -3,6 +3,38 @@
 // It runs three nats-servers, with clients on each. It cuts off the server that leads the streams until the others have
 // elected new leaders, and heals the partition before the deposed leader steps down. For a moment both leaders then get
 // the same message. At the end, package judge compares each call with what the streams hold.
+//
+//	make partitions SEED=3 TIME=5m
+//	make partitions WORKLOAD=registers,appends HEAL=raft-last SERVER=2.10.27
+//
+// WORKLOAD selects the calls:
+//
+//   - registers: Six nodes call Put, Create, Update, Delete at a revision, Mutate, batches and Get after Sync. A
+//     Mutate whose function declines counts as a read.
+//   - fenced: The same with tokens, while the nodes take over with Fence. Like batches, it needs nats-server 2.12.
+//   - appends: Appends with and without a match, Tail and Fence, through three nova servers.
+//
+// HEAL selects how a partition ends:
+//
+//   - raft-last: The system account's route, which carries Raft, resumes two seconds after the others.
+//   - together: All connections resume at once.
+//   - staggered: Each direction of each connection resumes at a moment of its own.
+//   - reset: The connections are closed, and the servers dial again.
+//
+// By default the workloads run side by side, and the partitions cycle through the heals. The second tier has a short
+// run.
+//
+// At the end, each client must be able to write again. Package judge then compares the calls with all that the
+// streams hold:
+//
+//   - A call is stored at most once, and a batch whole. Success means that it is stored at the returned revision.
+//   - After any error but an unknown outcome, it is not stored.
+//   - No write passes a fence or ignores its condition, and the installed token is not fenced out.
+//   - Each key is linearizable, with its reads and conflicts. Porcupine decides that, and the run fails if it times
+//     out.
+//
+// The summary counts the windows: how often two leaders of a stream answered the same probe while a partition healed.
+// A run without a window shows little. Most come from raft-last.
 package partitions
 
 import (

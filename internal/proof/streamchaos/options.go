@@ -3,6 +3,18 @@
 // witness: only the times of the calls are taken on trust.
 //
 // A program that uses it must call Child first, because the processes are copies of that program.
+//
+// The servers run behind proxies, while sixteen writers append and fence and readers follow.
+//
+//	make stream-chaos SEED=3 TIME=10m
+//
+// options.go lists the faults. When they have ended, each stream must accept appends within a minute. For each stream
+// with a finding, the run's folder keeps STREAM.history: every call, every open of a session, and the log by
+// position.
+//
+// Most faults change nova's stream leader. To test recovery on the same server, run:
+//
+//	go run ./internal/proof/streamchaos/cmd/streamchaos -faults step-down,kill-nats -gap 3s
 package streamchaos
 
 import (

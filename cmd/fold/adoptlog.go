@@ -65,7 +65,17 @@ A running node of fold.Open continues at once, as does any fold with KeepRetryin
 The permit works once. It becomes invalid if the bucket is re-created again or the fold's cursor moves.
 
 With --fleet the permit goes through NATS to every node of fold.Open that a re-created or restored bucket has stopped,
-also to one that is down now. DIR is then any of these nodes, or an artifact of one, and shows what each will lose.`, 1, &f.json, func(ctx context.Context, args []string) error {
+also to one that is down now. DIR is then any of these nodes, or an artifact of one, and shows what each will lose.
+
+A fleet's permit is valid only for this re-creation or restore, and for each node until it has caught up. Nodes find
+it within 15 s, or 35 ms per node in a large fleet.
+
+The command waits for a running node to catch up. If the fold can resume, it changes nothing. If the cursor looks
+valid but an audit has found that the bucket was restored, stop the node and pass --force.
+
+To withdraw a permit, delete adopt-log.json in the store's directory, or FILE.adopt-log.json beside a logstore. For
+a fleet, delete the key adopt-log of the bucket BUCKET-permit.`,
+		1, &f.json, func(ctx context.Context, args []string) error {
 			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error { return p.adoptLog(ctx, f, args[0], prog) })
 		})
 	c.Flags().BoolVar(&f.force, "force", false, "write the permit even if the bucket has none of the fold's keys, or a stopped store could resume")

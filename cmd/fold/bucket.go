@@ -114,7 +114,9 @@ func (p *program) createBucketVerb() *cobra.Command {
 Without flags the bucket has one replica in files, one value for each key, no limits, and batches if the server has them.
 A mirror takes its limits and TTLs from its origin, and the command waits until it has caught up.
 
-If the bucket exists, the command creates only the missing side buckets. It fails if the bucket lacks a setting that you gave.`,
+If the bucket exists, the command creates only the missing side buckets. It fails if the bucket lacks a setting that you gave.
+
+It also exits with 1 if an existing side bucket in --with needs fold bucket check --fix.`,
 		func(ctx context.Context, b *setup.Bucket, want setup.Wanted, prog *progress) (*setup.Report, error) {
 			var mirror *jetstream.StreamSource
 			prog.step("creating the buckets")
@@ -139,7 +141,10 @@ origin. It notes when delete markers take much of the bucket.
 It exits with 1 for a problem, and otherwise with 3 if something could not be checked.
 
 A setting that you give as a flag is checked too, so --fix --replicas 3 gives the bucket and its side buckets three replicas.
-Without such flags, --fix changes only side buckets and mirrors.`,
+Without such flags, --fix changes only side buckets and mirrors.
+
+A bucket or an account that is 90% full is a problem. A note does not change the exit code, and after --fix a second
+check determines it. Above 40,000 messages, the share of delete markers is estimated from a sample.`,
 		func(ctx context.Context, b *setup.Bucket, want setup.Wanted, prog *progress) (*setup.Report, error) {
 			if f.fix {
 				prog.step("changing settings, and waiting for the replicas")
@@ -162,7 +167,10 @@ func (p *program) removeBucketVerb() *cobra.Command {
 	f := &setupFlags{}
 	c := p.setupVerb(f, "remove NAME", "Delete a bucket and its side buckets",
 		`Delete a bucket with all its rows, and its side buckets with all artifacts, after asking. It keeps another program's
-bucket that has the name of a side bucket. For a mirror, it keeps the origin and the side buckets there.`,
+bucket that has the name of a side bucket. For a mirror, it keeps the origin and the side buckets there.
+
+It also removes the side buckets of a bucket that is already gone. It exits with 1 if there is nothing to remove, or
+if a node created a stream during the removal.`,
 		func(ctx context.Context, b *setup.Bucket, want setup.Wanted, prog *progress) (*setup.Report, error) {
 			plan, err := b.PlanRemoval(ctx, want.Kinds)
 			if err != nil {

@@ -34,7 +34,13 @@ that is written meanwhile, and works on a full or a fenced bucket. You can inter
 
 A node that was away for longer than --older-than finds the deletes with an audit.
 The markers of purges stay unless you give --include-purges, so that a revoked key stays revoked.
-The command refuses a bucket with one replica and file storage, where a crash would bring deleted rows back.`,
+The command refuses a bucket with one replica and file storage, where a crash would bring deleted rows back.
+
+It also refuses a bucket that denies purges, has sources or is a mirror with a filter, and a mirror whose origin it
+would refuse. The exit code is then 1.
+
+--older-than goes by the server's clock, and must be at least 4s. The command leaves fold's own keys, and the
+markers of expired values, which have a TTL. For a mirror, it removes each marker from the origin too.`,
 		1, &f.json, func(ctx context.Context, args []string) error {
 			f.bucket = args[0]
 			if err := f.validate(); err != nil {

@@ -35,7 +35,12 @@ func (p *program) editVerb() *cobra.Command {
 		`Open a row as YAML in $VISUAL or $EDITOR, and write it unless someone else has changed it meanwhile.
 
 JSON members and protobuf fields that the schema lacks are kept. An unchanged or empty file writes nothing. After a
-failure the file is kept. The time in the editor does not count towards --timeout.`, w.edit)
+failure the file is kept. The time in the editor does not count towards --timeout.
+
+The editor must block until the file is saved, as code --wait does. You can't change the row's key.
+
+If a stored list's elements have members that the schema lacks, a mix of changed, added and removed elements may be
+refused. Make each kind of change separately.`, w.edit)
 	addSecretsFlag(c, &w.showSecrets)
 	return c
 }

@@ -49,7 +49,10 @@ func (p *program) exportVerb() *cobra.Command {
 	c := p.verb("export DIR", "Export a fold as an artifact, and publish it",
 		`Export a running or stopped fold at its cursor to a folder, an object store, or both.
 
-Exit with 4 if the object store has a newer artifact, which remains the newest.`, 1, &f.json, func(ctx context.Context, args []string) error {
+Exit with 4 if the object store has a newer artifact, which remains the newest.
+
+--publish also needs NATS, to tell which artifact is newer. The folder in --to is kept if publishing fails.`,
+		1, &f.json, func(ctx context.Context, args []string) error {
 			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error { return p.export(ctx, f, args[0], prog) })
 		})
 	c.Flags().StringVar(&f.to, "to", "", "the artifact's `folder`, which must be absent or empty")

@@ -68,7 +68,10 @@ func (p *program) fenceVerb() *cobra.Command {
 UTF-8, at most 36 bytes. Installing the current token changes nothing.
 
 The command prints a revision above which only writes with the token are stored. On a bucket that was never fenced
-it takes six seconds, in which running writers find the fence. Fencing is concurrency control, not authorization.`, 2, &f.json, func(ctx context.Context, args []string) error {
+it takes six seconds, in which running writers find the fence. Fencing is concurrency control, not authorization.
+
+If a token begins with a dash, put -- before it. An error means that nothing changed, unless it says that the
+outcome is unknown.`, 2, &f.json, func(ctx context.Context, args []string) error {
 			return p.fence(ctx, f, args)
 		})
 	c.Args = cli.Args(1, 2, "fold "+use)

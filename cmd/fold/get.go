@@ -115,7 +115,6 @@ func (g *getCommand) get(ctx context.Context, args []string) error {
 	if g.hides(g.table) && !g.screen && len(entries) > 0 {
 		fmt.Fprintln(g.Stderr, "fold: secrets are hidden, so this is no backup; --show-secrets prints them")
 	}
-	g.AllowClosedPipe = true
 	if hasStatus := g.table.Codec.HasStatus() && len(entries) > 0; hasStatus && g.target != nil {
 		fmt.Fprintln(g.Stderr, "fold: the copy leaves out the status fields, which their controller must write again")
 	} else if hasStatus && g.output == "yaml" {

@@ -37,7 +37,10 @@ func (p *program) importVerb() *cobra.Command {
 	c := p.verb("import DIR|URL --to DIR", "Create a fold's store from an artifact",
 		`Verify an artifact and copy its store for a new fold. From an object store, import the newest valid generation;
 with --server or --bucket, the newest from which a fold can resume without a gap. A failure leaves nothing at
-the destination.`, 1, &f.json, func(ctx context.Context, args []string) error {
+the destination.
+
+--generation skips the check that a fold can resume from the artifact.`,
+		1, &f.json, func(ctx context.Context, args []string) error {
 			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error { return p.importFrom(ctx, f, args[0], prog) })
 		})
 	c.Flags().StringVar(&f.to, "to", "", "the `folder` of the new store, which must be absent or empty")

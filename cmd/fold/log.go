@@ -93,8 +93,10 @@ func (p *program) logVerb() *cobra.Command {
 		`Print the changes that a running fold or a stopped store has in its journal, oldest first: the time, the revision, the
 operation, the key, the old value and the new one, separated by tabs. If the writer has labeled the change, its author
 follows. On a terminal, long values are cut.
-With --json, print one object per line.`+selectionHelp, 1, &f.json, func(ctx context.Context, args []string) error {
-			p.AllowClosedPipe = true
+With --json, print one object per line.
+
+The operation is put, delete, purge, aged_out, rejected or repaired, and - stands for no value. In this command
+only, --author is a synonym of --by.`+selectionHelp, 1, &f.json, func(ctx context.Context, args []string) error {
 			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error {
 				prog.paused.Store(true) // reports would mix with the changes
 				return p.printLog(ctx, f, since, by, author, args)

@@ -39,7 +39,11 @@ from which these roles can't change the bucket: reader, syncer, node, observer a
   session    opens sessions, and deletes the rows of dead ones; add it to writer
   leader     campaigns; add it to writer
   restorer   restores the artifacts in NATS; add it to reader
-  exporter   also publishes them`, 0, &f.json,
+  exporter   also publishes them
+
+The user gets each role on each bucket. An existing user, named with --user, keeps all earlier permissions. With
+--domain, each subject is printed with and without the domain, since a server in that domain checks the latter. The
+command ignores the environment and contexts.`, 0, &f.json,
 		func(context.Context, []string) error { return p.permissions(f) })
 	flags := c.Flags()
 	flags.StringSliceVar(&f.Buckets, "bucket", nil, "comma-separated bucket `names`")

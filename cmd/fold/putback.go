@@ -64,7 +64,12 @@ so the command can be repeated. Keys that were deleted on purpose return too, un
 After a restore from an older backup use fold restore-bucket, which also writes newer values and deletes.
 
 With --rejected, instead replace each value that the fold rejected with the last one that it accepted.
-The exit code is then 1 if the fold has no such value for one of them.`, 1, &f.json, func(ctx context.Context, args []string) error {
+The exit code is then 1 if the fold has no such value for one of them.
+
+The bucket must exist, and its keys must fit in memory. An artifact is verified first. Keys that aged out return
+too, and a key whose newest value was rejected gets the last accepted one. Values keep their content type but lose
+their TTL, and are written in no fixed order. Keys that are invalid in a bucket, such as a@b, are skipped.`,
+		1, &f.json, func(ctx context.Context, args []string) error {
 			if err := f.parse(args); err != nil {
 				return err
 			}

@@ -65,7 +65,26 @@ shows the difference and asks, and it can be repeated.
 
 A key that was written later than the store's copy, as after the restore, is left alone and named. The exit code is
 then 1, unless --keep-later accepts those writes or --overwrite undoes them. A later delete can't be seen once
-fold bucket compact has removed its marker, so that key comes back, with a warning.`, 1, &f.json, func(ctx context.Context, args []string) (err error) {
+fold bucket compact has removed its marker, so that key comes back, with a warning.
+
+To return a healthy bucket to an earlier artifact, use --overwrite. If more than half of the rows would be deleted,
+--yes needs --force too.
+
+Values keep their content type, and the bucket's max age restarts for each written row. These keys are special:
+
+  - A key that is written during the run is left alone, and the exit code is 1.
+  - If the fold rejected a key's newest value, the key gets the last accepted one, unless the bucket already holds
+    the rejected value.
+  - If the store has no accepted value, or may have missed it, the bucket's value stays and the exit code is 1.
+    --overwrite deletes it.
+  - A session's row is left to the session, even with --overwrite. But one from the backup is deleted if the store
+    has since deleted or replaced it.
+  - If its table drops expired rows, a key with a TTL gets the remaining TTL, or counts as deleted if none remains.
+    Otherwise it gets the whole TTL, or none if the node has no journal.
+
+The command refuses a store whose first load is incomplete, or that belongs to another bucket, even one of the same
+name. The bucket's keys, but not its values, must fit in memory.`,
+		1, &f.json, func(ctx context.Context, args []string) (err error) {
 			if f.prefix.text, err = prefixArg(args); err != nil {
 				return err
 			}

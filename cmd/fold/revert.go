@@ -73,7 +73,13 @@ keeps that value, and is named. Nothing is written if the journal does not cover
 every selected row is restored.
 
 --by undoes only one writer's changes, and leaves a row alone that someone else has written since. --author does not
-select: it labels the writes of the revert.`+selectionHelp, 1, &f.json, func(ctx context.Context, args []string) error {
+select: it labels the writes of the revert.
+
+With --by, the exit code is 1 if no change is selected. If another writer's change lies between two selected ones,
+the row gets that writer's value.
+
+A dry run exits as a real run would. The command writes only to the store's own bucket.`+selectionHelp,
+		1, &f.json, func(ctx context.Context, args []string) error {
 			if !f.to.set {
 				return cli.Usage("give --to "+pointForms+"; `fold log DIR` shows the changes", "the point to revert to is missing")
 			}

@@ -60,8 +60,11 @@ func (p *program) rowsVerb() *cobra.Command {
 	f := &rowsFlags{}
 	c := p.verb(use, "Print the keys and values of a fold or an artifact",
 		`Print the rows of a running fold, a stopped store or an artifact in key order, from one snapshot: the key, the revision
-and the value, separated by tabs. On a terminal, long values are cut. With --json, print one object per line.`+selectionHelp, 1, &f.json, func(ctx context.Context, args []string) error {
-			p.AllowClosedPipe = true
+and the value, separated by tabs. On a terminal, long values are cut. With --json, print one object per line.
+
+With a schema, values are printed as JSON, without the fields that BIND_FILL takes from the key. Without one, a
+value that is not plain text is printed as a quoted Go string. A value is followed by "rejected" or "unconfirmed"
+where that applies.`+selectionHelp, 1, &f.json, func(ctx context.Context, args []string) error {
 			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error {
 				prog.paused.Store(true) // reports would mix with the rows
 				return p.printRows(ctx, f, args)

@@ -41,7 +41,12 @@ func (p *program) statusVerb() *cobra.Command {
 	c := p.verb("status DIR|URL...", "Show the state of folds, their problems and what to do",
 		`Show running folds, by their store or by the URL of their foldhttp handler, and stopped stores and artifacts.
 Exit with 1 if a fold is not ready or not running, and with 3 if one does not answer. With --wait, a fold is ready
-only if it has caught up and applies updates, even if its /readyz accepts stale rows.`, 1, &f.json, func(ctx context.Context, args []string) error {
+only if it has caught up and applies updates, even if its /readyz accepts stale rows.
+
+--wait never locks a store, so it is safe while a node starts.
+
+The line "no table" counts the updates since the start whose keys match no table, by their first token. It does not
+change the exit code.`, 1, &f.json, func(ctx context.Context, args []string) error {
 			if f.timeout <= 0 || wait < 0 {
 				return cli.Usage("use a duration such as 1m", "--timeout and --wait must be positive, got %v and %v", f.timeout, wait)
 			}

@@ -35,12 +35,28 @@ refreshes: the arrow keys select a fold to see its details, and q quits. Otherwi
 plain tables or lines of JSON.
 
 Without DIR or URL, ask the nodes that have joined the bucket's fleet instead, and show one line for each cause:
-how many nodes have it, their rows, how many revisions they lag, and their version.`, 1, &f.json, func(ctx context.Context, args []string) (err error) {
+how many nodes have it, their rows, how many revisions they lag, and their version.
+
+A node with several problems is counted in several of those lines. ROWS is the range of the nodes' key counts, which
+may be a few seconds stale, and LAG is how far the line's slowest node is behind the fleet's newest. --json lists
+every node. Among the elections, (fence) is that of Lead. A leader that did not answer or is not selected appears as
+"an unknown node".
+
+With DIR or URL, the columns are:
+
+  APPLIED   the cursor
+  LAG       its lag behind the last known revision, in revisions and time, or ? without a watch
+  UPD/S     updates per second since the last refresh
+  BUSY      the hook or commit that is running, and for how long
+  FAILS     consecutive failures of the current commit
+  ROLES     the node's sessions, and the elections in which it is leader, standby or unfit to campaign, if any
+
+A refreshing view does not open stopped stores, and shows them as "no socket".`,
+		1, &f.json, func(ctx context.Context, args []string) (err error) {
 			if f.timeout <= 0 || f.interval <= 0 {
 				return cli.Usage("use a duration such as 2s", "--timeout and --interval must be positive, got %v and %v", f.timeout, f.interval)
 			}
 			screen := p.screen && p.keyboard != nil && !f.json && !c.Flags().Changed("count")
-			p.AllowClosedPipe = true
 			switch {
 			case len(args) == 0:
 				err = p.topFleet(ctx, f, screen)

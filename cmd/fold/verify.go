@@ -74,7 +74,11 @@ records again and compares the rows, which finds an apply that reads a clock, a 
 With --fleet, the nodes that have joined the bucket's fleet compare their rows by hashes. Writes may go on meanwhile.
 The schema then only names the bucket.
 
-Exit with 1 if the artifact is invalid or the rows differ, and with 3 if a node could not be compared.`, 1, &f.json, func(ctx context.Context, args []string) error {
+Exit with 1 if the artifact is invalid or the rows differ, and with 3 if a node could not be compared.
+
+If a table in --schema differs from the artifact's, the command shows the difference, and does not compare that
+table's indexes with its values. --fleet lists up to 100 rows that differ.`,
+		1, &f.json, func(ctx context.Context, args []string) error {
 			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error {
 				if f.fleet {
 					return p.verifyFleet(ctx, f, prog)

@@ -49,7 +49,10 @@ timeout, or if fewer than --min-nodes have applied the change by then.
 A dead node with ForgetAfter is missing until a running node removes it, or fold fleet forget does.
 
 Advanced: with a revision as its argument, wait for that write alone. With --since, also check each write after a mark.
-Both exit with 1 if a node does not follow the key of such a write, and with 4 if one was overwritten.`,
+Both exit with 1 if a node does not follow the key of such a write, and with 4 if one was overwritten.
+
+A re-created or restored bucket reuses revisions, so check the write's key and time in the result. The command
+refuses revisions for an hour after a re-creation that kept the roster.`,
 		1, &f.json, func(ctx context.Context, args []string) (err error) {
 			if c.Flags().Changed("since") && f.since == "" { // usually an unset variable
 				return cli.Usage("check that the command with --mark has succeeded", "--since has an empty mark")

@@ -41,7 +41,7 @@ func checkTable(t *testing.T, file, source string, rows []string) {
 	checkPart(t, file, regexp.QuoteMeta(comment)+`(\|.*\n)*`, comment+strings.Join(rows, "\n")+"\n")
 }
 
-// dutyWords are the reference's words for the duties.
+// dutyWords are the manual's words for the duties.
 var dutyWords = map[condition.Duty]string{
 	condition.Live:          "live",
 	condition.Ready:         "ready",
@@ -60,6 +60,7 @@ var dutyWords = map[condition.Duty]string{
 
 func TestUpToDateConditions(t *testing.T) {
 	rows := []string{"| Condition | Shown as | Alert | Duties that it stops |", "|---|---|---|---|"}
+	alerts := []string{"| Condition | Alert |", "|---|---|"}
 	for _, c := range (runtime.Status{}).Conditions(time.Time{}) {
 		var duties []string
 		for duty := condition.Duty(1); duty != 0; duty <<= 1 {
@@ -71,8 +72,12 @@ func TestUpToDateConditions(t *testing.T) {
 			t.Fatalf("%s bars a duty that dutyWords lacks", c.Name)
 		}
 		rows = append(rows, fmt.Sprintf("| `%s` | %s | %s | %s |", c.Name, c.Short, c.Alert, strings.Join(duties, ", ")))
+		if c.Alert != "" {
+			alerts = append(alerts, fmt.Sprintf("| `%s` | %s |", c.Name, c.Alert))
+		}
 	}
-	checkTable(t, "docs/reference/metrics.md", "runtime/conditions.go", rows)
+	checkTable(t, "docs/internals/conditions.md", "runtime/conditions.go", rows)
+	checkTable(t, "docs/reference/metrics.md", "runtime/conditions.go", alerts)
 }
 
 // TestUpToDateValidateProto keeps the file of protoc-gen-fold add-validate equal to the rules that fold links.

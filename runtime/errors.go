@@ -42,6 +42,7 @@ var (
 )
 
 // BucketError reports a store or a table that belongs to another bucket. It matches [ErrWrongBucket].
+// Check the directory and Config.BucketName.
 type BucketError struct {
 	// What is the store's path, or the table's name.
 	What string
@@ -97,6 +98,7 @@ func (e *SchemaError) Hint() string {
 }
 
 // OverlapError reports two tables whose patterns both match the key Witness. It matches [ErrOverlap].
+// Change one of the patterns.
 type OverlapError struct {
 	A, B               string
 	PatternA, PatternB string
@@ -134,7 +136,7 @@ func (e *StoppedError) Unwrap() error { return e.Err }
 //	Cursor   Cursor // the committed cursor, which covers none of the failed batch
 //	Err      error  // the last failure
 //
-// *FailStopError has the methods Error, Hint and Unwrap.
+// *FailStopError has the methods Error, Hint and Unwrap. Fix the cause and restart, and consider KeepRetrying.
 type FailStopError = machine.FailStopError
 
 // ShutdownError reports that the last commit did not finish within ShutdownTimeout. Its fields are:
@@ -142,10 +144,11 @@ type FailStopError = machine.FailStopError
 //	Committed Cursor // the committed cursor
 //	Pending   int    // updates received but not committed; the next start receives them again
 //
-// *ShutdownError has the method Error.
+// *ShutdownError has the method Error. The commit gets three quarters of the timeout. The error needs no action.
 type ShutdownError = machine.ShutdownError
 
 // HaltError stops a fold when a table with ON_REJECT_HALT rejects an update. The update is not applied.
+// Change on_reject, or write a valid value as the hint describes.
 type HaltError struct {
 	Rejection *Rejection
 	// Stored is true if the value was already in the store and Start rejected it under a changed schema.

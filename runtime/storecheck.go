@@ -22,6 +22,7 @@ import (
 )
 
 // ScopeError reports a store that was written under another scope. Keys in only one of the two scopes would be wrong.
+// Use the store's scope, or an empty store.
 type ScopeError struct{ Path, Stored, Want string }
 
 func (e *ScopeError) Error() string {

@@ -44,6 +44,7 @@ func (o ValidatorOption) applyWriter(w *writerOptions) { w.validator = o.v }
 var ErrNoValidator = errors.New("no validator")
 
 // NoValidatorError reports a table or writer that needs a validator and has none. It matches ErrNoValidator.
+// Set Config.Validator for a table that has validate: true.
 type NoValidatorError struct {
 	Table string
 	hint  string

@@ -87,10 +87,22 @@ func (c WatchConfig) Validate() error {
 // A lost watch is reopened at its position. An expired, replaced or rewound log is repaired if Reader and Repair allow
 // it. Otherwise WatchApplied applies what it has received and returns an error matching [ErrCursorExpired],
 // [ErrLogReplaced] or [ErrLogRewound]. The changes of repairs and audits also go through parse and apply; their deletes
-// have [ReasonRepair] and an unknown version.
+// have [ReasonRepair] and an unknown version. Those changes can be out of revision order.
 //
 // When ctx ends, the updates received so far are applied and committed. The error is then nil, or a [*ShutdownError] if
 // that takes longer than ShutdownTimeout.
+//
+// To follow a bucket from natskv.Bind into a store from pebblestore.Open:
+//
+//	config := runtime.WatchConfig{Watcher: bucket, Reader: bucket, Store: disk}
+//	cursor, err := runtime.WatchApplied(ctx, config, parse, apply) // runs until ctx ends
+//
+// If the bucket evicts values, a repair also needs a Repair.Source or the mode RepairContinue. To run without a store,
+// leave out Store and Reader, and see WatchConfig.OnApplied. internal/tools/samples/example_applied_test.go has a whole
+// program.
+//
+// After a restart, apply does not get the stored rows. To rebuild state in memory, read them first with store.EachRow,
+// or use tables and the root package's Follow.
 //
 // WatchApplied is frozen: it keeps working, and gets no new features.
 func WatchApplied[T any](ctx context.Context, c WatchConfig, parse func(*kv.Update) (T, bool), apply func(context.Context, []T) error) (Cursor, error) {

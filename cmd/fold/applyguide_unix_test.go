@@ -35,6 +35,7 @@ func TestApplyWhatGetPrints(t *testing.T) {
 }
 
 // TestApplyGuide runs the commands of docs/guides/git.md in a shell, in which fold is this test.
+// Before it reverts the rollout, it runs the sections of other guides that build on it.
 func TestApplyGuide(t *testing.T) {
 	if os.Getenv(asProgram) != "" {
 		os.Args = append([]string{"fold"}, flag.Args()...)
@@ -42,8 +43,11 @@ func TestApplyGuide(t *testing.T) {
 	}
 	testkit.Long(t)
 	w := newApplyWorld(t)
-	guide, err := os.ReadFile("../../docs/guides/git.md")
-	testkit.Must(w.t, err)
+	revert := sectionOfGuide(t, "git.md", "Revert it")
+	guide := strings.Replace(string(testkit.Value(os.ReadFile("../../docs/guides/git.md"))), revert, "", 1) +
+		sectionOfGuide(t, "proxies.md", "Deploy to proxies") +
+		sectionOfGuide(t, "controllers.md", "Status fields") +
+		revert
 	schema, err := filepath.Abs("../../examples/routes/proto")
 	testkit.Must(w.t, err)
 	self, err := os.Executable()
@@ -73,7 +77,7 @@ func TestApplyGuide(t *testing.T) {
 	start := testkit.Value(os.ReadFile("../../docs/start.md"))
 	w.file("start/routes.proto", string(regexp.MustCompile("(?s)```proto\n(.*?)```").FindSubmatch(start)[1]))
 	before, last := w.values(), ""
-	for _, block := range regexp.MustCompile("(?s)```(\\w+)\n(.*?)```").FindAllStringSubmatch(string(guide), -1) {
+	for _, block := range regexp.MustCompile("(?s)```(\\w+)\n(.*?)```").FindAllStringSubmatch(guide, -1) {
 		switch language, text := block[1], block[2]; {
 		case language == "yaml":
 			w.file("routes/acme.yaml", text)
@@ -105,6 +109,19 @@ func TestApplyGuide(t *testing.T) {
 	}
 	holdsAll(t, last, "edge-canary: 1 to add, 1 to change, 1 to delete")
 	w.holds(before)
+}
+
+// sectionOfGuide returns the text under a second-level heading of a page in docs/guides.
+func sectionOfGuide(t *testing.T, page, heading string) string {
+	t.Helper()
+	text := string(testkit.Value(os.ReadFile("../../docs/guides/" + page)))
+	_, rest, ok := strings.Cut(text, "\n## "+heading+"\n")
+	if !ok {
+		t.Fatalf("%s has no heading %q", page, heading)
+	}
+
+	body, _, _ := strings.Cut(rest, "\n## ")
+	return body
 }
 
 // deployToProxies runs a job that two proxies refuse, and checks that it has reverted the rows.

@@ -13,6 +13,7 @@ import (
 )
 
 // TestEveryErrorIsDocumented compares the first column of the error table with the errors of the public packages.
+// The page must list all errors of the root package and the client. The others may be left to go doc.
 func TestEveryErrorIsDocumented(t *testing.T) {
 	const page = "docs/reference/errors.md"
 	documented := map[string]bool{}
@@ -27,16 +28,17 @@ func TestEveryErrorIsDocumented(t *testing.T) {
 		if p.Name == "main" || under(at, "examples", "gen") || slices.Contains(strings.Split(at, "/"), "internal") {
 			continue
 		}
-		// The page calls package runtime by its folder, and lists a shared name under the first package that has it.
-		qualifiers := map[string][]string{"runtime": {"runtime", "fold"}, "runtime/kv": {"kv", "runtime", "fold"}}[at]
-		if qualifiers == nil {
-			qualifiers = []string{p.Name}
+		qualifier := p.Name
+		if at == "runtime" { // the page calls this package by its folder
+			qualifier = at
 		}
+
+		required := at == "." || at == "client"
 		for _, name := range exportedErrors(t, p) {
-			if !slices.ContainsFunc(qualifiers, func(q string) bool { return documented[q+"."+name] }) {
-				t.Errorf("%s lacks %s.%s", page, qualifiers[0], name)
+			if required && !documented[qualifier+"."+name] {
+				t.Errorf("%s lacks %s.%s", page, qualifier, name)
 			}
-			exported[qualifiers[0]+"."+name] = true
+			exported[qualifier+"."+name] = true
 		}
 	}
 	for name := range documented {

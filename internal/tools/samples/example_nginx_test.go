@@ -19,7 +19,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/lb/v1/lbv1fold"
 )
 
-// This file has the sample of Render in docs/guides/hooks.md. nginx_test.go runs it.
+// This file has the sample of Render in docs/guides/proxies.md. nginx_test.go runs it.
 
 func renderRoutes(ctx context.Context, db *fold.DB[lbv1fold.EdgeTables], proxy *nginx) error {
 	return db.Render(ctx, func(ctx context.Context, tables lbv1fold.EdgeTables) error {

@@ -4,7 +4,7 @@
 // 	protoc        (unknown)
 // source: gateway/v1/gateway.proto
 
-// The tables of docs/guides/router.md and docs/guides/sessions.md.
+// The tables of examples/routes/README.md and docs/guides/sessions.md.
 
 package gatewayv1
 

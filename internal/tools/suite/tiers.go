@@ -23,6 +23,9 @@ var harnesses = []string{
 	"internal/tools/bench/rig",
 	"internal/tools/demo",
 	"internal/tools/release",
+
+	// This is no harness, but its three tests need some 290 packages that no other test does.
+	"runtime/artifact/objects/gcs",
 }
 
 // go test starts packages in the order of its arguments, and prints their results in that order.

@@ -48,7 +48,7 @@ func TestNoHintOfANodeInMemoryNeedsADirectory(t *testing.T) {
 	table := func(t runtime.TableStatus) runtime.Status { return runtime.Status{Tables: []runtime.TableStatus{t}} }
 	deleted := &runtime.MassDelete{Last: now, Removed: 100, FirstRevision: 7}
 	// These parts of a hint need a store or an artifact on a disk.
-	needs := []string{"fold rows", "fold log", "fold revert", "fold put-back", "artifact", "the disk"}
+	needs := []string{"fold rows", "fold log", "fold revert", "fold put-back", "artifact", "fold.Artifacts", "the disk"}
 	hintsForDisk := func(s runtime.Status) (hints []string, findings int) {
 		for _, c := range s.Conditions(now) {
 			for _, f := range c.Findings {

@@ -227,7 +227,7 @@ func TestARefusedRestoreContinuesAfterAnExport(t *testing.T) {
 	holdsAll(t, w.expect(t, 1, "status", dir), "is stopped", "fold export")
 	_, healthy := w.serve(t, storePebble, t.TempDir(), runtime.Options{})
 	w.expect(t, 0, "export", healthy, "--to", filepath.Join(exports, "1"))
-	holdsAll(t, w.expect(t, 0, "status", "--wait=1m", dir), "restore (cursor expired)")
+	holdsAll(t, w.expect(t, 0, "status", "--wait=1m", dir), "had dropped updates", "the rows of an artifact")
 }
 
 // sampleReport returns a synthetic report in which the last of n folds is stuck.

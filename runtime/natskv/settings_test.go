@@ -20,7 +20,8 @@ import (
 func TestTTLIsKeptOrRefused(t *testing.T) {
 	r := newRig(t, natskv.BucketConfig{MaxAge: time.Hour, MarkerTTL: time.Minute, History: 2})
 	for ttl, setting := range map[time.Duration]string{
-		-time.Millisecond: "MessageTTL", time.Second: "MarkerTTL", time.Minute: "", time.Hour: "", time.Hour + 1: "MaxAge", math.MaxInt64: "MaxAge",
+		-time.Millisecond: "MessageTTL", time.Second: "MarkerTTL", time.Minute: "", time.Hour: "",
+		time.Hour + 1: "MaxAge", math.MaxInt64 / 2: "MaxAge", math.MaxInt64: "MessageTTL",
 	} {
 		before, batch := last(t, r.bucket), puts("a", "b")
 		batch.Ops[1].Put.TTL = ttl

@@ -27,7 +27,8 @@ var (
 	// varyingAttrs matches the attributes that differ between runs, and the one that every line has.
 	varyingAttrs = regexp.MustCompile(`^time=\S+ | (bucket|took|err|hint)=("(\\.|[^"\\])*"|\S+)|\n`)
 	// varyingLines matches the lines that depend on the machine's disk or speed.
-	varyingLines = regexp.MustCompile(`disk low|slow disk|cgroup|down_for=|stale rows|not catching up|nothing has changed`)
+	varyingLines = regexp.MustCompile(
+		`disk low|slow disk|cgroup|down_for=|stale rows|not catching up|nothing has changed`)
 )
 
 func (l *transcript) Write(line []byte) (int, error) {

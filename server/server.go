@@ -116,7 +116,8 @@ func (s *Server) Handler() http.Handler {
 	mux := http.NewServeMux()
 	options := connect.WithHandlerOptions(
 		connect.WithInterceptors(interceptor{s}), connect.WithReadMaxBytes(s.o.MaxBody), connect.WithCompressMinBytes(minCompressBytes),
-		connect.WithCodec(codecProto), connect.WithCodec(codecJSON), connect.WithCodec(codecJSONCharset), withFastGzip())
+		connect.WithCodec(codecProto), connect.WithCodec(codecJSON), connect.WithCodec(codecJSONCharset),
+		withFastGzip())
 	_, service := novav1connect.NewDataPlaneServiceHandler(rpc{s}, options)
 	_, elections := novav1connect.NewElectionServiceHandler(rpc{s}, options)
 	mux.Handle(novav1connect.ElectionServiceElectProcedure, s.authenticated(novav1connect.ElectionServiceElectProcedure, elections))

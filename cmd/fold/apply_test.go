@@ -176,7 +176,8 @@ func TestApplyWaitsForNodesThatLackATable(t *testing.T) {
 	joinedNode(t, w.js, "test", "old", nil)
 	w.routes(1, "n")
 	w.file("rows/b.yaml", "Host: {id: h, ip: one}")
-	w.expect(command, cli.ExitFailed, "Wrote 2", "0 applied, 1 not following a key", "not following host.h: old", "upgrade those nodes")
+	w.expect(command, cli.ExitFailed, "Wrote 2", "0 applied, 1 not following a key",
+		"not following host.h: old", "upgrade those nodes")
 	w.expectNoWrite(command+" --json", cli.ExitFailed, `"served": false`, `"out_of_scope"`)
 	w.expect("wait --bucket test", cli.ExitOK, "applied, except for keys that match no table: old")
 

@@ -114,7 +114,8 @@ func (p *program) createBucketVerb() *cobra.Command {
 Without flags the bucket has one replica in files, one value for each key, no limits, and batches if the server has them.
 A mirror takes its limits and TTLs from its origin, and the command waits until it has caught up.
 
-If the bucket exists, the command creates only the missing side buckets. It fails if the bucket lacks a setting that you gave.
+If the bucket exists, the command creates only the missing side buckets.
+It fails if the bucket lacks a setting that you gave.
 
 It also exits with 1 if an existing side bucket in --with needs fold bucket check --fix.`,
 		func(ctx context.Context, b *setup.Bucket, want setup.Wanted, prog *progress) (*setup.Report, error) {

@@ -31,7 +31,9 @@ func commandTable() string {
 }
 
 func TestReferenceListsTheHelp(t *testing.T) {
-	const page, begin, end = "../../docs/reference/fold.md", "<!-- make generate writes this table from the help. -->\n", "\n<!-- End of the generated table. -->"
+	const page = "../../docs/reference/fold.md"
+	const begin = "<!-- make generate writes this table from the help. -->\n"
+	const end = "\n<!-- End of the generated table. -->"
 	text, err := os.ReadFile(page)
 	testkit.Must(t, err)
 	before, rest, _ := strings.Cut(string(text), begin)

@@ -100,7 +100,8 @@ type Caller struct {
 	// calling is true while its function runs, and since is when that last changed. t.mu guards both.
 	calling bool
 	since   time.Time
-	// ctx is that of its last Take, and wasOldest is true if it got the turn at the front of the line. t.mu guards both.
+	// ctx is that of its last Take, and wasOldest is true if it got the turn at the front of the line.
+	// t.mu guards both.
 	ctx       context.Context
 	wasOldest bool
 }

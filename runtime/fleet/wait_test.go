@@ -325,9 +325,12 @@ func TestWaitRows(t *testing.T) {
 		want, lack string
 	}{
 		{"each node serves its part", [][]string{routes, nil}, nil, "2 applied", ""},
-		{"one node lacks a table", [][]string{routes, {"quota.v.a", "quota.u.a"}}, nil, "1 applied, 1 not following a key", "quota.u.a"},
-		{"no scope has a key", [][]string{{"route.t.a", "route.v.a"}}, nil, "0 applied, 2 not following a key", "route.v.a"},
-		{"no selected scope has a key", [][]string{routes}, []Selector{Where("tenant", "t")}, "0 applied, 1 not following a key", "route.u.a"},
+		{"one node lacks a table", [][]string{routes, {"quota.v.a", "quota.u.a"}}, nil,
+			"1 applied, 1 not following a key", "quota.u.a"},
+		{"no scope has a key", [][]string{{"route.t.a", "route.v.a"}}, nil,
+			"0 applied, 2 not following a key", "route.v.a"},
+		{"no selected scope has a key", [][]string{routes}, []Selector{Where("tenant", "t")},
+			"0 applied, 1 not following a key", "route.u.a"},
 	} {
 		r, err := w.WaitRows(w.ctx, c.tables, c.where...)
 		switch {

@@ -264,7 +264,8 @@ func (b *Bucket) markerSize(ctx context.Context, revision uint64) uint64 {
 	return uint64(framing + len(m.Subject) + len(m.Hdrs) + len(m.Data))
 }
 
-// markersHint says how to be rid of the more common kind of marker. It names fold bucket compact only if that would run.
+// markersHint says how to be rid of the more common kind of marker.
+// It names fold bucket compact only if that would run.
 func (b *Bucket) markersHint(ctx context.Context, info *jetstream.StreamInfo, found *census) string {
 	err := b.checkObstacles(ctx, info)
 	if obstacle, ok := errors.AsType[*obstacleError](err); ok {

@@ -21,7 +21,8 @@ import (
 // offsets stay the same between pages.
 
 const (
-	// listTimeout bounds one attempt at STREAM.LIST. A cluster waits 4 s for streams without a leader before it answers.
+	// listTimeout bounds one attempt at STREAM.LIST.
+	// A cluster waits 4 s for streams without a leader before it answers.
 	listTimeout = 5 * time.Second
 	// listPageBytes bounds a page of STREAM.LIST, which has 256 streams. One of ours takes less than 4 KiB.
 	listPageBytes = 256 * 4 << 10

@@ -23,8 +23,8 @@ func (s *Stream) check(ctx context.Context) {
 	}
 }
 
-// retire stops serving a deleted stream, because a recreated one uses the same subject. It does not wait for the leader,
-// which fails without its log.
+// retire stops serving a deleted stream, because a recreated one uses the same subject. It does not wait for the
+// leader, which fails without its log.
 func (s *Stream) retire() {
 	s.mu.Lock()
 	s.retired = true

@@ -101,7 +101,8 @@ func (s *Stream) withLeader(ctx context.Context, f func(leaderClient) error) err
 	if e != nil {
 		s.suspect.Store(true)
 	}
-	if err == nil || !s.wasDeleted(ctx, err) || e != nil && e.Indefinite() {
+	mayBeWritten := e != nil && e.Indefinite()
+	if err == nil || !s.wasDeleted(ctx, err) || mayBeWritten {
 		return err
 	}
 	s.n.drop(s)

@@ -64,7 +64,8 @@ func TestAKnownMemberOfAOneofWinsOverAnUnknownOne(t *testing.T) {
 func TestTwoMembersOfAOneofInJSONAreRejected(t *testing.T) {
 	for _, codec := range []string{"value: CODEC_JSON", "value: CODEC_PROTOJSON"} {
 		older, newer := releases(t, codec, "oneof action { int32 deny = 2; }")
-		value, _, err := older.Replace(&kv.Update{Value: []byte(`{"redirect":"away"}`)}, []byte(`{"deny":403}`), WholeAnys)
+		value, _, err := older.Replace(&kv.Update{Value: []byte(`{"redirect":"away"}`)},
+			[]byte(`{"deny":403}`), WholeAnys)
 		testkit.Must(t, err)
 		if m, err := newer.DecodeNew(value, ""); err == nil {
 			t.Errorf("%s: %s is read as %v, want an error", codec, value, m)

@@ -327,7 +327,8 @@ func TestWaitSinceHasNoLimit(t *testing.T) {
 			}
 		}
 		w.node("scoped", scoped(t, "route.t."))
-		if r := w.expectOf(since, ErrNotServed, "1 applied, 1 not following a key"); r.OutOfScope[0].Key != "route.last.a" {
+		r := w.expectOf(since, ErrNotServed, "1 applied, 1 not following a key")
+		if r.OutOfScope[0].Key != "route.last.a" {
 			t.Errorf("out of scope: %+v", r.OutOfScope)
 		}
 	})

@@ -51,7 +51,8 @@ func TestHooksRebuildWhatABatchChanges(t *testing.T) {
 	if r.Get("api") != api {
 		t.Error("a ring that the batch did not touch was rebuilt")
 	}
-	if err := r.ApplyOrigin(t.Context(), []ringv1fold.OriginEvent{put("cdn", "o4", 1), gone(runtime.OpDelete, "new", "n1")}); err != nil {
+	changes := []ringv1fold.OriginEvent{put("cdn", "o4", 1), gone(runtime.OpDelete, "new", "n1")}
+	if err := r.ApplyOrigin(t.Context(), changes); err != nil {
 		t.Fatal(err)
 	}
 	if got := ids(r.Get("cdn")); !slices.Equal(got, []string{"o2", "o3", "o4"}) {
@@ -67,7 +68,9 @@ func TestHooksRebuildWhatABatchChanges(t *testing.T) {
 
 func TestLoadGivesBackTheScansError(t *testing.T) {
 	broken := errors.New("disk on fire")
-	var rows iter.Seq2[ringv1fold.OriginRow, error] = func(yield func(ringv1fold.OriginRow, error) bool) { yield(ringv1fold.OriginRow{}, broken) }
+	var rows iter.Seq2[ringv1fold.OriginRow, error] = func(yield func(ringv1fold.OriginRow, error) bool) {
+		yield(ringv1fold.OriginRow{}, broken)
+	}
 	if err := NewRings().LoadOrigin(t.Context(), rows); !errors.Is(err, broken) {
 		t.Errorf("error %v", err)
 	}

@@ -79,7 +79,8 @@ func TestListMarksStreamsWithoutALeader(t *testing.T) {
 				for _, d := range testkit.Value(c.List(testkit.Context(t), "")) {
 					got = append(got, fmt.Sprint(d.Addr.Stream, " ", d.Unavailable))
 				}
-				if want := []string{"down true", "follower true", "led false", "silent true"}; !slices.Equal(got, want) {
+				want := []string{"down true", "follower true", "led false", "silent true"}
+				if !slices.Equal(got, want) {
 					t.Errorf("got %q, want %q", got, want)
 				}
 			})

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -123,7 +124,7 @@ func (p *program) infer(ctx context.Context, f *inferFlags, args []string) error
 		p.PrintJSON(r)
 	case f.output == "":
 		// Not through p.Result, so that a terminal shows the report last. The schema has no control characters.
-		if _, err := io.WriteString(p.Stdout, r.Proto); err != nil {
+		if _, err := io.WriteString(p.Stdout, r.Proto); err != nil && !errors.Is(err, syscall.EPIPE) {
 			return err
 		}
 		fmt.Fprintln(p.Stderr)

@@ -9,6 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
@@ -103,5 +106,24 @@ func TestAClosedPipeKeepsTheExitCode(t *testing.T) {
 		if got := p.run(testkit.Context(t), args); got != want || errs.Len() > 0 {
 			t.Errorf("%q: got code %d and %q, want %d and no message", args, got, &errs, want)
 		}
+	}
+}
+
+func TestInferSucceedsWithAClosedPipe(t *testing.T) {
+	ctx := testkit.Context(t)
+	url := natstest.New(t).URL()
+	nc := testkit.Value(nats.Connect(url))
+	defer nc.Close()
+
+	bucket := testkit.Value(testkit.Value(jetstream.New(nc)).CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "b"}))
+	testkit.Value(bucket.PutString(ctx, "route.a", `{"port": 80}`))
+
+	var errs bytes.Buffer
+	p := &program{env: func(string) string { return "" }, progressAfter: time.Minute}
+	p.Stderr = &errs
+	p.Stdout = sink(func([]byte) (int, error) { return 0, syscall.EPIPE })
+
+	if got := p.run(ctx, []string{"schema", "infer", "--bucket", "b", "--server", url}); got != cli.ExitOK {
+		t.Errorf("got code %d, want %d; stderr:\n%s", got, cli.ExitOK, &errs)
 	}
 }

@@ -148,7 +148,7 @@ func (noKey) AppendKey(b []byte) ([]byte, error) { return b, nil }
 // TestDocs generates code from the schemas in the documents. A block that is only an option is wrapped in a message.
 func TestDocs(t *testing.T) {
 	var text []byte
-	for _, page := range []string{"reference/schema.md", "guides/adopting.md", "guides/schema.md"} {
+	for _, page := range []string{"reference/encodings.md", "guides/adopting.md", "guides/schema.md"} {
 		b, err := os.ReadFile(filepath.Join(root, "docs", page))
 		if err != nil {
 			t.Fatal(err)

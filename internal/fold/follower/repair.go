@@ -229,7 +229,7 @@ func (f *Follower) noteOutcome(out *repair.Outcome, report *repair.Report) {
 func hadWork(r *repair.Report) bool { return r.Plan != "" }
 
 func (f *Follower) logAdoption(r *repair.Report) {
-	message := "fold: replacing the rows with the bucket's"
+	message := "fold: local data replaced from a new log"
 	switch {
 	case f.cfg.Repair.AdoptNewLog:
 		message += "; unset AdoptNewLog now"
@@ -238,7 +238,7 @@ func (f *Follower) logAdoption(r *repair.Report) {
 	case f.cfg.Owned != nil && f.permit() == (repair.Permit{}):
 		message += ", since every row was owned or expiring"
 	default:
-		message += ", as fold adopt-log permitted"
+		message = "fold: local data replaced from the bucket, as fold adopt-log permitted"
 	}
 
 	why, _ := condition.RepairClauses(r.Cause, r.Plan)

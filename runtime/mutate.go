@@ -49,7 +49,12 @@ func (w *writer) tryMutate(ctx context.Context, k anyKey, log logMark, f mutateF
 	caller := w.turns.Join(key)
 	defer caller.Leave()
 	call := mutateCall{w: w, key: key, log: foldLog{w.fold(), log}, caller: caller}
+	began := time.Now()
 	call.opFor = func(entry kv.Entry) (kv.BatchOp, error) {
+		entry, err := call.orKept(ctx, entry, began)
+		if err != nil {
+			return kv.BatchOp{}, call.failed(err)
+		}
 		return w.mutateOp(ctx, c, k, key, entry, func(current any, exists bool) (m proto.Message, err error) {
 			caller.Call(func() { m, err = f(current, exists) })
 			return m, err
@@ -64,7 +69,7 @@ func (w *writer) tryMutate(ctx context.Context, k anyKey, log logMark, f mutateF
 		}
 		mutation := w.inSession(call.op)
 		mutation.Exact = true
-		seq, err := w.storeRow(ctx, &mutation)
+		seq, err := w.storeRow(ctx, &mutation, call.kept)
 		if err == nil {
 			caller.Pass(call.written(seq))
 			caller.Leave() // a hook may call Mutate while this call waits for it
@@ -106,6 +111,8 @@ type mutateCall struct {
 	op   kv.BatchOp
 	from kv.Version
 	run  int
+	// kept is the row that op was made from, if the bucket has evicted that.
+	kept *keptRow
 	// mustRead is true once the call has met a conflict or given up a turn. It then takes no entry from another caller,
 	// which could mislead it again and again.
 	mustRead bool
@@ -171,6 +178,20 @@ func (m *mutateCall) reconsider(current kv.Entry, declined error) error {
 		return declined
 	}
 	return m.prepare(current, 0)
+}
+
+// orKept returns the key's kept row if it has one, and otherwise its last message, which was read after a time.
+func (m *mutateCall) orKept(ctx context.Context, last kv.Entry, read time.Time) (_ kv.Entry, err error) {
+	m.kept = nil
+	if bucket.LeavesRow(last.Op) {
+		// Like the user's function, this may wait for a hook that calls Mutate on the same row.
+		m.caller.Call(func() { m.kept, err = m.w.findKept(ctx, m.key, last.Version, read) })
+	}
+
+	if m.kept == nil {
+		return last, err
+	}
+	return m.kept.Entry, nil
 }
 
 func (m *mutateCall) prepare(entry kv.Entry, run int) (err error) {

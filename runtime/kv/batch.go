@@ -30,7 +30,7 @@ type BatchOp struct {
 	// Value is the value to write. It is not retained or modified.
 	Value []byte
 	// At is the expected version. If it is unknown, an update expects a key that was never written, and a delete is
-	// unconditional.
+	// unconditional. A delete can also expect [NoMessage].
 	At Version
 	// Put holds the write options. It must be zero for a delete.
 	Put PutOptions
@@ -84,7 +84,7 @@ func (b Batch) Validate() error {
 // ValidateKey returns a *KeyError unless the operation may write its key. A delete at a revision needs only a
 // [RemovableKey], since it is stored only if the bucket has that key. Any other operation needs a [WritableKey].
 func (o *BatchOp) ValidateKey() error {
-	if o.Kind == BatchDelete && o.At.Seq() != 0 {
+	if o.Kind == BatchDelete && o.At.Seq() != 0 && o.At != NoMessage() {
 		return RemovableKey(o.Key)
 	}
 	return WritableKey(o.Key)

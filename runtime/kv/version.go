@@ -9,6 +9,7 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"fmt"
+	"math"
 	"strconv"
 )
 
@@ -31,6 +32,10 @@ func Revision(seq uint64) Version {
 	}
 	return Version{head: seq, size: 8}
 }
+
+// NoMessage returns the expected version for a delete that must be stored only if its key has no message, as after an
+// eviction. It is a revision that no log reaches, so a bucket that does not know it reports a conflict.
+func NoMessage() Version { return Revision(math.MaxInt64) }
 
 // ParseVersion decodes the output of [Version.AppendBytes]. An empty slice is the unknown version.
 func ParseVersion(b []byte) (Version, error) {

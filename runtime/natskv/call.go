@@ -137,7 +137,7 @@ func (c *call) guard(b *Bucket, ops ...kv.BatchOp) {
 	}
 	for i := range ops {
 		op, lasts := &ops[i], window // which is at most the max age
-		if holdsAfterExpiry := op.At.IsUnknown() || s.Config.MaxMsgsPerSubject != 1; holdsAfterExpiry {
+		if holdsAfterExpiry := bucket.Expected(op.At).IsUnknown() || s.Config.MaxMsgsPerSubject != 1; holdsAfterExpiry {
 			lasts = min(lasts, cmp.Or(op.Put.TTL, lasts))
 		}
 		if isConditional(op) {

@@ -75,6 +75,7 @@ func createOf(key string) precondition {
 }
 
 func expectAt(key string, at kv.Version) precondition {
+	at = bucket.Expected(at)
 	return func(refused uint64, now *kv.Entry) (uint64, error) {
 		want := at.Seq()
 		if want == 0 && !at.IsUnknown() {

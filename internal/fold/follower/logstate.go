@@ -149,6 +149,18 @@ func (f *Follower) OriginLostSince() time.Time {
 	return *since
 }
 
+// Retention returns the log's retention at the latest reading.
+func (f *Follower) Retention() kv.Retention { return f.log.latest.Load().info.Retention }
+
+// IsMirror reports whether the latest reading shows a mirror.
+func (f *Follower) IsMirror() bool { return f.log.latest.Load().info.Mirror }
+
+// Follows reports whether the cursor belongs to that log, as far as its creation time shows.
+func (f *Follower) Follows(log kv.LogInfo) bool {
+	created := f.log.getIdentity().CreatedUnixNano
+	return created == 0 || created == log.Created.UnixNano()
+}
+
 // FenceLacksBatches reports whether the latest reading shows a fence record in a log that allows no atomic batches.
 func (f *Follower) FenceLacksBatches() bool {
 	info := &f.log.latest.Load().info

@@ -54,6 +54,8 @@ type Status struct {
 	RoutineUntil time.Time
 	// Unconfirmed counts the rows that are marked so.
 	Unconfirmed uint64
+	// UnmarkedTo is that of machine.Doubts: rows up to this revision may yet be marked as unconfirmed.
+	UnmarkedTo uint64
 	// Repair and Audit are the latest reports.
 	Repair, Audit *repair.Report
 	// Failures counts the consecutive failures of the current flush; FlushErr is the last of them.
@@ -151,6 +153,7 @@ func (f *Follower) updateStatus() {
 		s.FailoverAt = time.Time{}
 	}
 	s.PendingAudit, s.Unproven = f.m.PendingAudit()
+	s.UnmarkedTo = f.m.Doubts().UnmarkedTo
 	s.mirrorDoubted = f.m.Doubts().Mirrored
 	s.RoutineUntil = f.routineUntil(s)
 	f.updateConsistency(s)

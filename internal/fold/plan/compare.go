@@ -34,6 +34,8 @@ type comparison struct {
 	plan   *Plan
 	stored []Stored          // of each wanted row
 	others map[string]Stored // the keys that are under a pruned prefix, have a wanted unique value, or are twins of a wanted row
+	kept   Kept              // may be nil
+	found  map[string]bool   // Read.Found, for kept
 }
 
 // Make reads the bucket, or a mirror's origin, and returns the differences. It writes no row, and retains the rows'
@@ -84,6 +86,10 @@ func (c *comparison) read(ctx context.Context) (err error) {
 		}
 	}
 	c.stored, c.others = make([]Stored, len(c.Rows)), map[string]Stored{}
+	if c.Kept != nil {
+		c.kept = c.Kept(p.Log)
+		c.found = map[string]bool{}
+	}
 	prefixes, keys := c.toRead()
 	began := time.Now()
 	found, err := readEach(ctx, p.bucket, keys)
@@ -106,7 +112,7 @@ func (c *comparison) read(ctx context.Context) (err error) {
 	for i, key := range keys {
 		c.note(key, found[i])
 	}
-	return nil
+	return c.addKept(ctx, prefixes, keys)
 }
 
 // toRead returns the prefixes to list, and the keys to read one by one.
@@ -170,6 +176,10 @@ func (c *comparison) list(ctx context.Context, prefixes []string, visit func(key
 
 // note keeps a key's last message if the plan depends on it.
 func (c *comparison) note(key string, s Stored) {
+	if c.kept != nil {
+		c.found[key] = !bucket.LeavesRow(s.Op)
+	}
+
 	if i, ok := c.byKey[key]; ok {
 		if want := c.Rows[i].Bytes; bytes.Equal(s.Bytes, want) {
 			s.Bytes = want // one copy is enough

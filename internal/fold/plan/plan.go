@@ -86,6 +86,8 @@ type Request struct {
 	Validate func(*rowcodec.Table, *kv.Update) error
 	// Progress, if not nil, is called with the number of keys read.
 	Progress func(read int)
+	// Kept, if not nil, returns the rows that a bucket in that state has evicted, or nil if they don't matter.
+	Kept func(kv.LogInfo) Kept
 }
 
 // Stored is a key's last message. It is zero if there is none.
@@ -136,6 +138,7 @@ type Plan struct {
 	Newest kv.KeyVersion
 
 	bucket   kv.Bucket
+	kept     Kept // nil unless kept rows exist for the plan
 	validate func(*rowcodec.Table, *kv.Update) error
 	shares   []LargeChangeError // of each pruned prefix, and of all rows
 }

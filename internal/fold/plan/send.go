@@ -34,10 +34,12 @@ func (w *writer) send(ctx context.Context, part []*Change) error {
 }
 
 func (w *writer) sendBatch(ctx context.Context, part []*Change) error {
-	var last kv.Version
-	err := w.Fenced(ctx, func(ctx context.Context, fence uint64) (err error) {
-		last, err = w.bucket.(kv.Batcher).WriteBatch(ctx, kv.Batch{Ops: opsOf(part), Fence: fence})
-		return err
+	last, err := w.store(ctx, opsOf(part), func(ctx context.Context, ops []kv.BatchOp) (last kv.Version, err error) {
+		err = w.Fenced(ctx, func(ctx context.Context, fence uint64) (err error) {
+			last, err = w.bucket.(kv.Batcher).WriteBatch(ctx, kv.Batch{Ops: ops, Fence: fence})
+			return err
+		})
+		return last, err
 	})
 	for i, c := range part {
 		w.record(c, last.Seq()-uint64(len(part)-1-i), err)
@@ -48,7 +50,7 @@ func (w *writer) sendBatch(ctx context.Context, part []*Change) error {
 // sendPipelined returns bulk.ErrNeedsBatch if the bucket has no pipeline, or is fenced. A message can't check both its key and the fence.
 func (w *writer) sendPipelined(ctx context.Context, part []*Change) error {
 	b, ok := w.bucket.(bulk.Bucket)
-	if !ok || len(part) == 1 {
+	if !ok || len(part) == 1 || w.kept != nil { // a pipeline can't look up kept rows
 		return bulk.ErrNeedsBatch
 	}
 	var answers []bulk.Answer
@@ -105,8 +107,14 @@ func (w *writer) sendWithStatus(ctx context.Context, c *Change) bulk.Answer {
 }
 
 func (w *writer) sendOne(ctx context.Context, op kv.BatchOp) bulk.Answer {
-	var v kv.Version
-	err := w.Fenced(ctx, func(ctx context.Context, fence uint64) (err error) {
+	v, err := w.store(ctx, []kv.BatchOp{op}, func(ctx context.Context, ops []kv.BatchOp) (kv.Version, error) {
+		return w.publish(ctx, ops[0])
+	})
+	return bulk.Answer{Revision: v.Seq(), Err: err}
+}
+
+func (w *writer) publish(ctx context.Context, op kv.BatchOp) (v kv.Version, err error) {
+	err = w.Fenced(ctx, func(ctx context.Context, fence uint64) (err error) {
 		if op.Kind == kv.BatchDelete {
 			v, err = w.bucket.Delete(ctx, op.Key, kv.DeleteOptions{At: op.At, Fence: fence})
 			return err
@@ -115,7 +123,7 @@ func (w *writer) sendOne(ctx context.Context, op kv.BatchOp) bulk.Answer {
 		v, err = w.bucket.Update(ctx, op.Key, op.Value, op.At, op.Put)
 		return err
 	})
-	return bulk.Answer{Revision: v.Seq(), Err: err}
+	return v, err
 }
 
 func opsOf(part []*Change) []kv.BatchOp {

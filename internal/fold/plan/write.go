@@ -220,6 +220,9 @@ func (w *writer) settle(ctx context.Context, part []*Change) error {
 			return found[i].Revision < expected || expected == 0 && found[i].Revision != 0
 		})
 	}
+	if err == nil {
+		err = w.fillKept(ctx, keys, found)
+	}
 	if err != nil {
 		return err
 	}

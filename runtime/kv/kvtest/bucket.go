@@ -162,6 +162,10 @@ func (l *Log) Delete(ctx context.Context, key string, o kv.DeleteOptions) (kv.Ve
 func putHeader(o kv.PutOptions) header { return header{ttl: o.TTL, contentType: o.ContentType} }
 
 func expect(key string, at kv.Version, last *message) error {
+	if at == kv.NoMessage() {
+		at = kv.Version{}
+	}
+
 	var current kv.Version
 	if last != nil {
 		current = last.update.Version

@@ -1,0 +1,227 @@
+package fold
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/store/layout"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// This file finds kept rows for a write: those that the bucket has evicted, and that the writer's fold still serves.
+// internal/bucket/kept.go explains the rule, and keptwrite.go sends the writes.
+
+// keptTable returns the writer's table if its fold keeps evicted rows for it, and otherwise nil. A writer with a TTL
+// has none, since it wants an expired row to start again.
+func (w *writer) keptTable() *table {
+	v := w.views[w.desc]
+	if v == nil || w.fold() == nil || w.o.ttl > 0 || !v.t.lasting() {
+		return nil
+	}
+	return v.t
+}
+
+// writesKept reports whether conditional writes use kept rows. Without artifacts, nodes differ in which they have.
+func (f *Fold) writesKept() bool { return f.o.Repair.Source != nil }
+
+// isBounded is bucket.IsBounded for the settings that the fold has last read.
+func (f *Fold) isBounded() bool {
+	return bucket.IsBounded(f.follower.Retention(), f.Cursor().SeenEvicting)
+}
+
+// mayEvict is like isBounded, but TTLs count too.
+func (f *Fold) mayEvict() bool {
+	return f.follower.Retention().EvictsCurrentValues || f.Cursor().SeenEvicting
+}
+
+// header returns the newest record of a key without its value. Its version is unknown if there is none.
+func (t *table) header(key string) (store.Record, error) {
+	s, err := t.live()
+	if err != nil {
+		return store.Record{}, err
+	}
+	row, _, err := store.RowHeader(s, key)
+	return row, err
+}
+
+// mayKeep reports whether the table has a row at key, or can't tell. A node with a broken disk must still be able to
+// write to a bucket that does not evict.
+func (f *Fold) mayKeep(t *table, key string) bool {
+	row, err := t.header(key)
+	if err != nil {
+		return f.isBounded()
+	}
+	return !row.Version.IsUnknown()
+}
+
+// keptRow is a kept row with what a write needs to replace it.
+type keptRow struct {
+	kv.Entry
+	// marker is the version of the key's age-out marker, or unknown if it has no message.
+	marker kv.Version
+	// read is a time before the key was read. Once maxAge has passed, a rival's write may have come and gone.
+	read   time.Time
+	maxAge time.Duration
+}
+
+// keptView reads the kept rows of a fold that has applied all that its bucket has evicted.
+type keptView struct {
+	read   time.Time
+	maxAge time.Duration
+	// unmarkedTo is the revision up to which rows may be stale, and are not yet marked as unconfirmed.
+	unmarkedTo uint64
+	// inHook is true for the fold's own hook, which would keep it from catching up if it waited or failed.
+	inHook bool
+}
+
+// viewKept waits until the fold has applied all that its bucket has evicted. The caller must have read its keys from
+// the bucket already, starting at the time read. The view is nil if only the bucket counts.
+func (f *Fold) viewKept(ctx context.Context, read time.Time) (*keptView, error) {
+	log, err := f.source.Info(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	logs := f.logs()
+	sameLog := logs.Rows == logs.Bucket && f.follower.Follows(log)
+	if !sameLog || !bucket.IsBounded(log.Retention, f.Cursor().SeenEvicting) {
+		return nil, nil
+	}
+
+	v := &keptView{read: read, maxAge: log.Retention.MaxAge, inHook: f.ownCallOf(ctx) != nil}
+	if v.inHook {
+		return v, nil
+	}
+	if log.Mirror && !log.Connected {
+		return nil, bucket.NotWritten(errors.New("the row is evicted, and the mirror is cut off from its origin"))
+	}
+
+	evicted := bucket.EvictedUpTo(log)
+	cause := errors.New("its hook may be waiting for the caller") // if the wait ends early without an error
+	if failed, ok := errors.AsType[*WrittenError](f.awaitSettled(ctx, evicted)); ok {
+		cause = failed.Err
+	}
+
+	status := f.follower.Status()
+	if status.Settled < evicted || status.LogChanged() {
+		const text = "to write an evicted row, this node must first apply revision %d: %w"
+		return nil, bucket.NotWritten(fmt.Errorf(text, evicted, cause))
+	}
+	v.unmarkedTo = status.UnmarkedTo
+	return v, nil
+}
+
+// row returns the kept row of a key that has no message in the bucket, or only that marker. It is nil if there is none.
+func (v *keptView) row(t *table, key string, marker kv.Version) (*keptRow, error) {
+	s, err := t.live()
+	if err != nil {
+		return nil, err
+	}
+
+	unconfirmed, err := store.IsUnconfirmed(s, key) // first, since a repair corrects the row as it clears the mark
+	if err != nil {
+		return nil, err
+	}
+	raw, err := layout.Newest(s, key)
+	if raw == nil {
+		return nil, err
+	}
+	r, err := store.ParseRecord(raw)
+	if err != nil {
+		return nil, err
+	}
+
+	mayBeStale := unconfirmed || r.Version.Seq() <= v.unmarkedTo
+	if mayBeStale && !v.inHook {
+		return nil, &unconfirmedRowError{key: key}
+	}
+
+	u := kv.Update{
+		Op: kv.OpPut, Key: key, Value: r.Value, ContentType: r.ContentType, Version: r.Version, UnixNano: r.UnixNano,
+	}
+	return &keptRow{Entry: kv.Entry{Update: u}, marker: marker, read: v.read, maxAge: v.maxAge}, nil
+}
+
+// findKept is viewKept and row for one key. It sends no request unless the fold has a row there.
+func (w *writer) findKept(ctx context.Context, key string, marker kv.Version, read time.Time) (*keptRow, error) {
+	f, t := w.fold(), w.keptTable()
+	if t == nil || !f.mayKeep(t, key) {
+		return nil, nil
+	}
+
+	if f.writesKept() {
+		v, err := f.viewKept(ctx, read)
+		if err != nil {
+			return nil, err
+		}
+		if v != nil {
+			return v.row(t, key, marker)
+		}
+	}
+	f.warnIfKept(ctx, t, key)
+	return nil, nil
+}
+
+// unconfirmedRowError refuses a write that depends on a kept row which may be stale.
+type unconfirmedRowError struct{ key string }
+
+func (e *unconfirmedRowError) Error() string {
+	return fmt.Sprintf("%v: the bucket has evicted key %q, and this node may have missed a change of it",
+		ErrNotWritten, e.key)
+}
+
+func (e *unconfirmedRowError) Unwrap() error { return ErrNotWritten }
+
+// Hint returns advice for the operator.
+func (e *unconfirmedRowError) Hint() string {
+	return "the row is unconfirmed until this node gets a peer's artifact; retry later or on another node, " +
+		"or replace the row with Put, or with Delete without At"
+}
+
+const hintDropRows = "if rows should end when they expire, set on_age_out: ON_AGE_OUT_DROP on the table"
+
+// warnIfKept logs, once for each table, that a write takes a kept row for absent. It reads the bucket after the store,
+// so that it does not warn of a row that was just created or deleted.
+func (f *Fold) warnIfKept(ctx context.Context, t *table, key string) {
+	if !f.mayEvict() || t.warnedOfKept.Load() || !f.mayKeep(t, key) {
+		return
+	}
+	if logs := f.logs(); logs.Rows != logs.Bucket {
+		return
+	}
+
+	last, err := lastMessage(ctx, f.source, key)
+	if err != nil || !bucket.LeavesRow(last.Op) || t.warnedOfKept.Swap(true) {
+		return
+	}
+
+	hint := hintDropRows
+	if f.isBounded() {
+		hint = "to have all writes see such rows, pass fold.Artifacts() and fold.KeptRowsExist() to Open; " + hint
+	}
+	f.sink.log.Warn("fold: a write treats a row as absent because the bucket has evicted it, but nodes still serve it",
+		"table", t.Name, "key", key, "hint", hint)
+}
+
+// warnOfTTL logs, once for each table, that a row is written with a TTL which nodes will ignore.
+func (w *writer) warnOfTTL(t *table, key string) {
+	f := w.fold()
+	if w.o.ttl <= 0 || f == nil || !t.lasting() || t.warnedOfTTL.Swap(true) {
+		return
+	}
+	f.sink.log.Warn("fold: nodes will keep serving this row after its TTL",
+		"table", t.Name, "key", key, "hint", hintDropRows)
+}
+
+// lastMessage returns a key's last message, which is zero if it has none.
+func lastMessage(ctx context.Context, b kv.Bucket, key string) (kv.Entry, error) {
+	last, err := b.Entry(ctx, key)
+	if errors.Is(err, kv.ErrKeyNotFound) {
+		return kv.Entry{}, nil
+	}
+	return last, err
+}

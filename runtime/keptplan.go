@@ -1,0 +1,89 @@
+package fold
+
+import (
+	"context"
+	"time"
+
+	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/fold/plan"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// keptForPlan implements plan.Kept for one table.
+type keptForPlan struct {
+	w *writer
+	f *Fold
+	t *table
+}
+
+// keptForPlan returns nil if a plan has no kept rows to see, or to warn of.
+func (w *writer) keptForPlan(log kv.LogInfo) plan.Kept {
+	f, t := w.fold(), w.keptTable()
+	if t == nil || !bucket.IsBounded(log.Retention, f.Cursor().SeenEvicting) {
+		return nil
+	}
+	if !f.o.KeptRowsExist && t.warnedOfKept.Load() {
+		return nil
+	}
+	return keptForPlan{w: w, f: f, t: t}
+}
+
+func (k keptForPlan) Exist() bool { return k.f.o.KeptRowsExist }
+
+func (k keptForPlan) Write(ctx context.Context, ops []kv.BatchOp, send plan.Send) (kv.Version, error) {
+	write := k.w.keptWrite(ops)
+	return write.run(ctx, send)
+}
+
+func (k keptForPlan) Each(ctx context.Context, read plan.Read, visit func(*kv.Update)) error {
+	if !k.Exist() {
+		_ = k.eachKey(ctx, read, func(key string) (bool, error) { // an unreadable store gets no warning
+			k.f.warnIfKept(ctx, k.t, key)
+			return false, nil
+		})
+		return nil
+	}
+
+	view, err := k.f.viewKept(ctx, time.Now()) // Write looks its rows up again
+	if view == nil {
+		return err
+	}
+	return k.eachKey(ctx, read, func(key string) (bool, error) {
+		row, err := view.row(k.t, key, kv.Version{})
+		if row != nil {
+			visit(&row.Update)
+		}
+		return true, err
+	})
+}
+
+// eachKey calls f with each key of the table that the fold has, and that the plan has looked for in vain.
+func (k keptForPlan) eachKey(ctx context.Context, read plan.Read, f func(key string) (more bool, err error)) error {
+	for _, key := range read.Keys {
+		if read.Found[key] || !k.f.mayKeep(k.t, key) {
+			continue
+		}
+		if more, err := f(key); !more || err != nil {
+			return err
+		}
+	}
+	if len(read.Prefixes) == 0 {
+		return nil
+	}
+
+	s, err := k.t.live()
+	if err != nil {
+		return err
+	}
+	scope, err := kv.Prefixes(read.Prefixes...)
+	if err != nil {
+		return err
+	}
+	return store.EachRow(ctx, s, scope, func(key string, _ store.Record) (bool, error) {
+		if read.Found[key] || !k.t.owns(key) || !read.Needs(key) {
+			return true, nil
+		}
+		return f(key)
+	})
+}

@@ -1,0 +1,249 @@
+package fold
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/fold/plan"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+const (
+	// keptAttempts limits how often a write is sent. After the second time, each needs another change of its keys.
+	keptAttempts = 8
+	// keptReads limits the concurrent reads of a batch's keys.
+	keptReads = 16
+	// unreachedRevision is a revision that no key has.
+	unreachedRevision = 1 << 62
+)
+
+// keptWrite sends a write or a batch so that its conditions hold for kept rows too.
+//
+// An update or a delete is first sent as it is, so it costs no more while the bucket has the row. If the server finds
+// the row gone, and the fold keeps it at the expected revision, it is sent again on condition of what the key has now.
+//
+// A create would succeed on a kept row. So with KeptRowsExist, one whose row the fold has is first sent with a
+// condition that can't hold. Unlike a read, that checks the fence and the batch's earlier operations first.
+type keptWrite struct {
+	f   *Fold // may be nil
+	ops []kv.BatchOp
+	// tableOf returns writer.keptTable for the key of an operation.
+	tableOf func(key string) *table
+	// rows has the keys that were found without a value in the bucket. The row is nil if the fold keeps none.
+	rows map[string]*keptRow
+}
+
+func (w *writer) keptWrite(ops []kv.BatchOp) keptWrite {
+	return keptWrite{f: w.fold(), ops: ops, tableOf: func(string) *table { return w.keptTable() }}
+}
+
+// expectsNoRow reports whether op is a create, or the update with which a plan adds a row.
+func expectsNoRow(op *kv.BatchOp) bool {
+	return op.Kind == kv.BatchCreate || (op.Kind == kv.BatchUpdate && op.At.IsUnknown())
+}
+
+// run stores the operations. send must not change them.
+func (k *keptWrite) run(ctx context.Context, send plan.Send) (kv.Version, error) {
+	if k.f == nil {
+		return send(ctx, k.ops)
+	}
+	k.warnOfCreates(ctx)
+
+	for range keptAttempts {
+		sent, deadline := k.translate()
+		version, err := sendBy(ctx, deadline, send, sent)
+		conflict, ok := errors.AsType[*ConflictError](err)
+		if !ok {
+			return version, err
+		}
+		if err := k.resolve(ctx, sent, conflict, err); err != nil {
+			return kv.Version{}, err
+		}
+	}
+	return kv.Version{}, bucket.NotWritten(fmt.Errorf("the bucket evicted rows during all %d attempts", keptAttempts))
+}
+
+func sendBy(ctx context.Context, deadline time.Time, send plan.Send, ops []kv.BatchOp) (kv.Version, error) {
+	if deadline.IsZero() {
+		return send(ctx, ops)
+	}
+
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	return send(ctx, ops)
+}
+
+// warnOfCreates logs a warning if a create is about to replace a kept row.
+func (k *keptWrite) warnOfCreates(ctx context.Context) {
+	for i := range k.ops {
+		op := &k.ops[i]
+		if op.Kind != kv.BatchCreate || k.f.o.KeptRowsExist || !k.f.isBounded() {
+			continue
+		}
+		t := k.tableOf(op.Key)
+		if t == nil || t.warnedOfKept.Load() {
+			continue
+		}
+
+		row, _ := t.header(op.Key) // an unreadable row gets no warning
+		age := time.Since(time.Unix(0, row.UnixNano))
+		if !row.Version.IsUnknown() && bucket.OldEnoughToEvict(k.f.follower.Retention(), age) {
+			k.f.warnIfKept(ctx, t, op.Key)
+			return // one read is enough for a batch
+		}
+	}
+}
+
+// translate returns the operations to send, and the time by which they must arrive, or zero.
+func (k *keptWrite) translate() (ops []kv.BatchOp, deadline time.Time) {
+	if len(k.rows) == 0 && !k.f.o.KeptRowsExist {
+		return k.ops, deadline
+	}
+
+	ops = slices.Clone(k.ops)
+	for i := range ops {
+		op := &ops[i]
+		row, looked := k.rows[op.Key]
+		knownAbsent := looked && row == nil
+
+		switch {
+		case knownAbsent:
+		case expectsNoRow(op):
+			if k.dependsOnFold(op) {
+				op.Kind = kv.BatchUpdate
+				op.At = kv.Revision(unreachedRevision)
+			}
+		case row != nil && row.Version == op.At && k.isCurrent(row):
+			op.At = row.marker
+			if op.Kind == kv.BatchDelete {
+				op.At = cmp.Or(row.marker, kv.NoMessage())
+			}
+			if row.maxAge > 0 {
+				deadline = row.read.Add(row.maxAge) // all rows are from one lookup
+			}
+		}
+	}
+	return ops, deadline
+}
+
+// dependsOnFold reports whether a row of the fold may decide the condition of op.
+func (k *keptWrite) dependsOnFold(op *kv.BatchOp) bool {
+	seesKept := !op.At.IsUnknown() || (expectsNoRow(op) && k.f.o.KeptRowsExist)
+	if !seesKept {
+		return false
+	}
+	t := k.tableOf(op.Key)
+	return t != nil && k.f.mayKeep(t, op.Key)
+}
+
+// isCurrent reports whether the fold still has the row, and there is time left to write it.
+func (k *keptWrite) isCurrent(row *keptRow) bool {
+	now, err := k.tableOf(row.Key).header(row.Key)
+	inTime := row.maxAge == 0 || time.Since(row.read) < row.maxAge/2
+	return err == nil && now.Version == row.Version && inTime
+}
+
+// resolve returns the caller's error for a refusal of the operations sent, or nil if they are to be sent again.
+func (k *keptWrite) resolve(ctx context.Context, sent []kv.BatchOp, c *ConflictError, refusal error) error {
+	i := slices.IndexFunc(k.ops, func(op kv.BatchOp) bool { return op.Key == c.Key })
+	if i < 0 {
+		return refusal
+	}
+	op := &k.ops[i]
+	translated := sent[i].At != op.At
+	mayBeEvicted := c.Gone && (c.Current.IsUnknown() || k.f.mayEvict())
+
+	switch {
+	case sent[i].At == kv.NoMessage() && c.Expected == kv.NoMessage():
+		return &UnsupportedError{
+			Op: "delete", Setting: "kv.NoMessage", Advice: "delete the row without At",
+			Detail: fmt.Sprintf("key %q is evicted, and a %T can't delete it conditionally", op.Key, k.f.source),
+		}
+	case translated && !c.Gone && c.Current != op.At:
+		return conflictAt(i, op, c.Current, refusal)
+	case translated:
+	case !mayBeEvicted || !k.dependsOnFold(op):
+		return refusal
+	case !k.f.writesKept():
+		k.f.warnIfKept(ctx, k.tableOf(op.Key), op.Key)
+		return refusal
+	}
+
+	if err := k.lookUp(ctx); err != nil {
+		return err
+	}
+
+	row, looked := k.rows[op.Key]
+	switch {
+	case row != nil && row.Version != op.At:
+		return conflictAt(i, op, row.Version, refusal)
+	case row == nil && !translated && (looked || k.f.follower.IsMirror()):
+		return refusal
+	}
+	return nil
+}
+
+// conflictAt returns the error of operation i, whose row has another version than it expects.
+func conflictAt(i int, op *kv.BatchOp, current kv.Version, refusal error) error {
+	var err error = &ConflictError{Key: op.Key, Expected: op.At, Current: current}
+	if op.Kind == kv.BatchCreate {
+		err = &ExistsError{Key: op.Key, Current: current}
+	}
+	if errors.As(refusal, new(*BatchError)) {
+		return &BatchError{Index: i, Key: op.Key, Err: err}
+	}
+	return err
+}
+
+// lookUp fills rows for all operations, since a refusal names only the first.
+func (k *keptWrite) lookUp(ctx context.Context) error {
+	var keys []string
+	for i := range k.ops {
+		if k.dependsOnFold(&k.ops[i]) {
+			keys = append(keys, k.ops[i].Key)
+		}
+	}
+
+	began := time.Now()
+	last := make([]kv.Entry, len(keys))
+	reads, readCtx := errgroup.WithContext(ctx)
+	reads.SetLimit(keptReads)
+	for i, key := range keys {
+		reads.Go(func() (err error) {
+			last[i], err = lastMessage(readCtx, k.f.source, key)
+			return err
+		})
+	}
+	if err := reads.Wait(); err != nil {
+		return err
+	}
+
+	var view *keptView
+	var err error
+	if slices.ContainsFunc(last, func(e kv.Entry) bool { return bucket.LeavesRow(e.Op) }) {
+		if view, err = k.f.viewKept(ctx, began); err != nil {
+			return err
+		}
+	}
+
+	k.rows = map[string]*keptRow{}
+	for i, key := range keys {
+		switch {
+		case last[i].Op == kv.OpPut:
+		case last[i].Op.Removes() || view == nil:
+			k.rows[key] = nil
+		default:
+			if k.rows[key], err = view.row(k.tableOf(key), key, last[i].Version); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}

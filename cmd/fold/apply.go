@@ -110,6 +110,10 @@ type applying struct {
 	bucket *natskv.Bucket
 	plan   *plan.Plan
 	result *applyResult
+	// evicted is true if the bucket may have evicted rows before the plan read them.
+	evicted bool
+	// notUndone is the error with which an undo ends, after its writes, if it can't take back every change.
+	notUndone error
 }
 
 func (p *program) apply(ctx context.Context, f *applyFlags, prog *progress) error {
@@ -142,14 +146,23 @@ func (p *program) apply(ctx context.Context, f *applyFlags, prog *progress) erro
 	}
 	in.request.Progress = func(read int) { prog.listed.Store(uint64(read)) }
 	if a.plan, err = in.makePlan(ctx, a.bucket); err != nil {
+		a.explainMissingSecrets(ctx)
 		return p.reportMistakes(err)
 	}
 	prog.listed.Store(0)
 	if err := a.checkUndoServer(); err != nil {
 		return err
 	}
+	if a.evicted, err = mayHaveEvicted(ctx, a.bucket); err != nil {
+		return err
+	}
+
 	a.result = a.describe()
-	return a.report(a.carryOut(ctx))
+	a.noteIncompleteUndos()
+	if err = a.carryOut(ctx); err == nil && !f.dryRun {
+		err = a.notUndone
+	}
+	return a.report(err)
 }
 
 func (a *applying) carryOut(ctx context.Context) error {
@@ -161,7 +174,9 @@ func (a *applying) carryOut(ctx context.Context) error {
 	}
 	a.warnOfExtraFields()
 	a.warnOfInvalidRows()
-	a.warnOfEvictedRows()
+	if err := a.warnOfEvictedRows(ctx); err != nil {
+		return err
+	}
 	a.warnOfKeptTTLs()
 	refusal := a.refusal()
 	if a.f.dryRun {
@@ -229,6 +244,10 @@ func (a *applying) write(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if undo != nil {
+		defer func() { a.reportIncompleteUndo(undo.leftOut) }()
+	}
+
 	total := len(a.plan.Changes)
 	if total == 0 {
 		return a.saveUndoOfPlan(undo)
@@ -249,6 +268,7 @@ func (a *applying) write(ctx context.Context) error {
 	}
 	a.result.Written, a.result.First, a.result.Last, a.result.Atomic = written.Written, written.First, written.Last, written.Atomic
 	if err == nil {
+		a.finishUndo(undo)
 		return nil
 	}
 	a.trimUndo(undo)

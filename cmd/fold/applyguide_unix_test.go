@@ -90,6 +90,9 @@ func TestApplyGuide(t *testing.T) {
 			holdsAll(t, last, text)
 		case strings.Contains(text, "--min-nodes"):
 			deployToProxies(t, w, func() string { return shell(text, 1) })
+			// An undo that fails, as an incomplete one does, gives the job another exit code.
+			const failing = `fold() { echo '"render_failed":'; return 1; }` + "\n"
+			holdsAll(t, shell(failing+text, 2), "the rollback has failed")
 			// The proxies have stopped, so the wait times out. That reverts nothing.
 			good := string(testkit.Value(os.ReadFile(filepath.Join(w.dir, "routes/acme.yaml"))))
 			w.file("routes/acme.yaml", strings.Replace(good, "10.0.0.8:80", "10.0.0.10:80", 1))

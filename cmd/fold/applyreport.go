@@ -39,6 +39,7 @@ type applyResult struct {
 	First     uint64        `json:"first,omitempty,string"`
 	Last      uint64        `json:"last,omitempty,string"`
 	Undo      string        `json:"undo,omitempty"`
+	Revert    string        `json:"revert,omitempty"`
 	Wait      *waited       `json:"wait,omitempty"`
 	Error     string        `json:"error,omitempty"`
 	Hint      string        `json:"hint,omitempty"`
@@ -199,7 +200,11 @@ func (r *applyResult) print(w io.Writer) {
 		fmt.Fprintf(w, "Wrote %d of %s, up to revision %d.\n", r.Written, plural(r.total(), "change"), r.Last)
 	}
 	if r.Undo != "" && r.Written > 0 {
-		fmt.Fprintf(w, "To undo: %s\n", r.undoCommand)
+		lead := "To undo"
+		if r.Revert != "" {
+			lead = "To undo in part"
+		}
+		fmt.Fprintf(w, "%s: %s\n", lead, r.undoCommand)
 	}
 	if r.Wait != nil {
 		fmt.Fprint(w, "Nodes, ")

@@ -30,6 +30,17 @@ import (
 type undoFile struct {
 	label   string
 	earlier []rowtext.Row // saved by earlier runs, each with its Key
+	// earlierRange is set if earlier runs have left out rows, and leftOut if the file does as this run has saved it.
+	earlierRange, leftOut *revertRange
+}
+
+// savedKeys returns the keys that earlier runs have saved.
+func (u *undoFile) savedKeys() map[string]bool {
+	saved := map[string]bool{}
+	for _, row := range u.earlier {
+		saved[row.Key] = true
+	}
+	return saved
 }
 
 // checkUndoUse refuses the uses of undo files that lose rows.
@@ -116,7 +127,13 @@ func (a *applying) readEarlier(u *undoFile) error {
 	}
 	earlier.reader.ReadPath(a.f.undo)
 	short, _, _ := strings.Cut(u.label, createdAt)
-	if labels := earlier.reader.Undoes; len(labels) != 1 || labels[0] != u.label && labels[0] != short {
+
+	var label string
+	if labels := earlier.reader.Undoes; len(labels) == 1 {
+		label = incompleteMark.ReplaceAllString(labels[0], "")
+		u.earlierRange = revertRangeOf(labels[0])
+	}
+	if label != u.label && label != short {
 		return cli.Usage("give --undo another name, or remove the file", "%s exists, and is not the undo file of this apply", a.f.undo)
 	}
 	return earlier.reader.Err()
@@ -144,6 +161,16 @@ func (a *applying) trimUndo(u *undoFile) {
 	}
 }
 
+// finishUndo adds the apply's last revision to an incomplete undo file, so that its fold revert spares later writes.
+func (a *applying) finishUndo(u *undoFile) {
+	if u == nil || u.leftOut == nil {
+		return
+	}
+	if err := a.saveUndo(u, plan.Done); err != nil {
+		a.warn("%s lacks the apply's last revision, since it could not be saved again: %v", cli.Quote(a.f.undo), err)
+	}
+}
+
 // saveUndo saves the rows of earlier runs, and the undo of the changes of other keys that are in the given states.
 // It returns once the file is on disk.
 func (a *applying) saveUndo(u *undoFile, states ...plan.State) error {
@@ -152,9 +179,16 @@ func (a *applying) saveUndo(u *undoFile, states ...plan.State) error {
 	if rowtext.IsJSON(a.f.undo) {
 		format = rowtext.JSONLines
 	}
+
+	label := u.label
+	leftOut := a.rangeLeftOut(u, states)
+	if leftOut != nil { // earlier versions expect the time at the end
+		label = strings.Replace(label, createdAt, leftOut.mark()+createdAt, 1)
+	}
+
 	var text bytes.Buffer
 	printer := rowtext.NewPrinter(&text, format, a.in.schema.Types)
-	if err := printer.MarkUndo(u.label); err != nil {
+	if err := printer.MarkUndo(label); err != nil {
 		return err
 	}
 	for row := range a.undoRows(u, states) {
@@ -165,14 +199,17 @@ func (a *applying) saveUndo(u *undoFile, states ...plan.State) error {
 			return fmt.Errorf("it exceeds the limit of %d MiB; apply the rows in parts", rowtext.MaxFileBytes>>20)
 		}
 	}
-	return replaceDurably(a.f.undo, text.Bytes())
+	if err := replaceDurably(a.f.undo, text.Bytes()); err != nil {
+		return err
+	}
+	u.leftOut = leftOut
+	return nil
 }
 
 func (a *applying) undoRows(u *undoFile, states []plan.State) iter.Seq[rowtext.Row] {
 	return func(yield func(rowtext.Row) bool) {
-		saved := map[string]bool{}
+		saved := u.savedKeys()
 		for _, row := range u.earlier {
-			saved[row.Key] = true
 			if !yield(row) {
 				return
 			}
@@ -181,6 +218,9 @@ func (a *applying) undoRows(u *undoFile, states []plan.State) iter.Seq[rowtext.R
 			c := &a.plan.Changes[i]
 			isWritable := kv.WritableKey(c.Key) == nil // otherwise its put would fail the whole undo
 			if saved[c.Key] || !isWritable || c.Kind == plan.Renew || !slices.Contains(states, c.State) {
+				continue
+			}
+			if a.mayReplaceKept(c) { // a delete could remove a row that existed before
 				continue
 			}
 			if !yield(undoRow(a.in.tables[c.Table.Schema], c)) {

@@ -6,10 +6,6 @@ import (
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/row/pattern"
-	"github.com/typedfold/fold/internal/row/rowcodec"
-	"github.com/typedfold/fold/runtime/schema"
-
-	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 )
 
 // warn prints a warning, and adds it to the result.
@@ -54,35 +50,6 @@ func (a *applying) warnOfInvalidRows() {
 	}
 }
 
-// warnOfEvictedRows reports the pruned prefixes and the deletes for which nodes may have rows that the bucket lacks.
-func (a *applying) warnOfEvictedRows() {
-	evicts := a.plan.Log.Retention.EvictsCurrentValues
-	for i, prefix := range a.in.request.Prune {
-		if evicts && keepsEvicted(prefix.Table.Schema) {
-			a.warn("--prune %q can't see a row that has expired or was evicted from the bucket, and nodes keep such a row; "+
-				"to remove one, use fold delete with --ignore-not-found", a.f.prune[i])
-		}
-	}
-	if !evicts || len(a.in.request.Prune) > 0 { // otherwise the deletes are from an undo file
-		return
-	}
-	changed := map[int]bool{}
-	for _, c := range a.plan.Changes {
-		changed[c.Row] = true
-	}
-	var absent []string
-	for i, row := range a.in.request.Rows {
-		kept := func(t *rowcodec.Table) bool { return keepsEvicted(t.Schema) && t.Schema.Accepts(row.Key) }
-		if row.Delete && !changed[i] && slices.ContainsFunc(a.in.request.Tables, kept) {
-			absent = append(absent, row.Key)
-		}
-	}
-	if len(absent) > 0 {
-		a.warn("the bucket lacks %s to delete: %s; nodes keep a row that has expired or was evicted; "+
-			"to remove one, use fold delete with --ignore-not-found", plural(len(absent), "row"), fit(absent, 400))
-	}
-}
-
 // warnOfKeptTTLs reports the rows that get a TTL, and that nodes will serve beyond it.
 func (a *applying) warnOfKeptTTLs() {
 	var keys []string
@@ -95,9 +62,6 @@ func (a *applying) warnOfKeptTTLs() {
 		a.warn("%s", keptTTLWarning(keys))
 	}
 }
-
-// keepsEvicted reports whether nodes go on serving a row of t after its value has left the bucket.
-func keepsEvicted(t *schema.Table) bool { return t.OnAgeOut != foldv1.OnAgeOut_ON_AGE_OUT_DROP }
 
 // keptTTLWarning returns the warning for keys that get a TTL in a table that keeps evicted rows.
 func keptTTLWarning(keys []string) string {

@@ -45,6 +45,7 @@ func (w *deleteCommand) delete(ctx context.Context, args []string) (err error) {
 	case !w.table.Schema.Accepts(w.key) && !w.all.Malformed(w.table, w.key):
 		return cli.Usage("its keys are "+w.table.Schema.Key(), "%q is not a key of table %s", w.key, w.table.Name)
 	}
+	w.needsRow = !w.ignoreNotFound
 	err = w.write(ctx, w.key, func(old *kv.Update) (*kv.BatchOp, string, error) {
 		if old == nil && w.ignoreNotFound {
 			cli.WarnOfNoMatch(w.Stderr, args)
@@ -54,6 +55,8 @@ func (w *deleteCommand) delete(ctx context.Context, args []string) (err error) {
 		case old == nil && !w.force && !w.table.Schema.Accepts(w.key): // such as hex in lower case; no node serves this key
 			return nil, "", failure("name the row by its key fields, with "+cli.HexPrefix+" before bytes in hex; to delete this very key, add --force --ignore-not-found",
 				"%q is not how table %s spells a key, and the bucket does not have it", w.key, w.table.Name)
+		case w.kept != "":
+			return nil, "", w.noRow(w.key, w.kept, "to remove it from the nodes, add --ignore-not-found")
 		case old == nil && w.purge && !w.ignoreNotFound:
 			return nil, "", failure(w.hintShortHex(w.key)+"check the key; to erase the values of a row that was deleted, add --ignore-not-found", "the bucket has no row %s", w.label(w.key))
 		case old == nil && w.purge && w.conditional():

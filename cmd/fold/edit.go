@@ -31,6 +31,7 @@ type editCommand struct {
 func (p *program) editVerb() *cobra.Command {
 	w := &editCommand{}
 	w.program = p
+	w.needsRow = true
 	c := w.command("edit TABLE FIELD=VALUE...", "Change one row of the bucket in an editor",
 		`Open a row as YAML in $VISUAL or $EDITOR, and write it unless someone else has changed it meanwhile.
 
@@ -55,7 +56,7 @@ func (w *editCommand) edit(ctx context.Context, args []string) error {
 	}
 	err = w.withBucket(ctx, func(ctx context.Context, b *natskv.Bucket, _ *progress) (err error) {
 		if w.old, err = w.current(ctx, b, key); err == nil && w.old == nil {
-			return w.noRow(key)
+			return w.noRow(key, w.kept)
 		}
 		return err
 	})
@@ -136,6 +137,9 @@ func (w *editCommand) commit(ctx context.Context, op *kv.BatchOp) error {
 	return w.write(ctx, w.old.Key, func(now *kv.Update) (*kv.BatchOp, string, error) {
 		if op == nil {
 			return nil, "unchanged", nil
+		}
+		if w.kept != "" { // evicted during the edit
+			return nil, "", w.noRow(w.old.Key, w.kept)
 		}
 		// A bucket that was re-created meanwhile can have another value at the same revision.
 		if now == nil || now.Version.Seq() != w.old.Version.Seq() || !bytes.Equal(now.Value, w.old.Value) {

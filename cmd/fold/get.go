@@ -42,6 +42,8 @@ type getCommand struct {
 	withTTL, withUnread int
 	// withAny counts the rows that are hidden only because they may hold an Any.
 	withAny int
+	// sawAgedOut is true if a listed key has only an age-out marker.
+	sawAgedOut bool
 }
 
 func (p *program) getVerb() *cobra.Command {
@@ -95,10 +97,13 @@ func (g *getCommand) get(ctx context.Context, args []string) error {
 	err = g.withBucket(ctx, func(ctx context.Context, b *natskv.Bucket, prog *progress) (err error) {
 		prog.step("reading the bucket")
 		entries, err = g.read(ctx, b, selection, prog)
-		if err != nil || g.target == nil {
+		switch {
+		case err != nil || selection.Whole():
 			return err
+		case g.target != nil:
+			return g.warnOfIncompleteCopy(ctx, b, selection)
 		}
-		return g.warnOfEvictedRows(ctx, b, selection)
+		return g.warnOfEvictedRows(ctx, b)
 	})
 	if err != nil {
 		return err
@@ -207,26 +212,67 @@ func (g *getCommand) warnOfOmissions() {
 	}
 }
 
+// warnOfEvictedRows warns if nodes may serve rows that the listing lacks.
+func (g *getCommand) warnOfEvictedRows(ctx context.Context, b *natskv.Bucket) error {
+	if !hasKeptRows(g.table.Schema) {
+		return nil
+	}
+	if !g.sawAgedOut {
+		if evicted, err := mayHaveEvicted(ctx, b); !evicted {
+			return err
+		}
+	}
+
+	g.printWarning("nodes may have more rows, which the bucket has evicted; " + g.showKept(g.table.Name))
+	return nil
+}
+
+// readKey returns the entry of one key. A missing row is an error unless there are filters.
+func (g *getCommand) readKey(ctx context.Context, b *natskv.Bucket, key string) ([]kv.Entry, error) {
+	entry, err := b.Entry(ctx, key)
+	if err != nil && !errors.Is(err, kv.ErrKeyNotFound) {
+		return nil, err
+	}
+	if entry.Op == kv.OpPut {
+		return []kv.Entry{entry}, nil
+	}
+
+	kept, err := g.keptRowHint(ctx, b, key, entry.Op)
+	if err != nil {
+		return nil, err
+	}
+	if g.filters == nil {
+		return nil, g.noRow(key, g.table.ParentHint(), kept)
+	}
+	g.printWarning(kept)
+	return nil, nil
+}
+
 // read returns the selected entries in key order.
-func (g *getCommand) read(ctx context.Context, b kv.Bucket, s *tables.Selection, prog *progress) (entries []kv.Entry, err error) {
+func (g *getCommand) read(
+	ctx context.Context, b *natskv.Bucket, s *tables.Selection, prog *progress,
+) (entries []kv.Entry, err error) {
 	if s.Whole() {
-		entry, err := b.Get(ctx, s.Prefix)
-		if errors.Is(err, kv.ErrKeyNotFound) && g.filters != nil {
-			return nil, nil
-		} else if errors.Is(err, kv.ErrKeyNotFound) {
-			err = g.noRow(s.Prefix, g.table.ParentHint())
-		}
-		return []kv.Entry{entry}, err
+		return g.readKey(ctx, b, s.Prefix)
 	}
-	for entry, err := range b.Scan(ctx, s.Scope()) {
-		if err != nil {
-			return nil, err
+
+	err = b.Bulk().List(ctx, s.Scope(), func(u *kv.Update) {
+		if u.Op == kv.OpAgedOut && s.Contains(u.Key) {
+			g.sawAgedOut = true
 		}
+		if u.Op != kv.OpPut || kv.Reserved(u.Key) {
+			return
+		}
+
 		prog.listed.Add(1)
-		if s.Contains(entry.Key) || s.Leading && g.all.Malformed(g.table, entry.Key) {
-			entries = append(entries, entry)
+		if s.Contains(u.Key) || s.Leading && g.all.Malformed(g.table, u.Key) {
+			entries = append(entries, kv.Entry{Update: *u})
 		}
+	})
+	if err != nil {
+		return nil, fmt.Errorf("scan: %w", err)
 	}
+
 	// A key that was written during the listing may be there twice.
 	slices.SortFunc(entries, func(a, b kv.Entry) int {
 		return cmp.Or(compareTokens(a.Key, b.Key), cmp.Compare(b.Version.Seq(), a.Version.Seq()))

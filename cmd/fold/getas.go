@@ -10,7 +10,7 @@ import (
 	"github.com/typedfold/fold/internal/cli/rowtext"
 	"github.com/typedfold/fold/internal/cli/tables"
 	"github.com/typedfold/fold/runtime/kv"
-	"github.com/typedfold/fold/runtime/protocol"
+	"github.com/typedfold/fold/runtime/natskv"
 )
 
 // copyHint returns the advice for rows of one table that are given to another.
@@ -36,16 +36,19 @@ func (g *getCommand) findTarget() (err error) {
 	return nil
 }
 
-// warnOfEvictedRows warns if nodes may serve selected rows that the bucket lacks. It is called after the listing, so
+// warnOfIncompleteCopy warns if nodes may serve selected rows that the bucket lacks. It is called after the listing, so
 // that it also covers a row that was evicted meanwhile.
-func (g *getCommand) warnOfEvictedRows(ctx context.Context, b kv.Bucket, s *tables.Selection) error {
-	if s.Whole() || !keepsEvicted(g.table.Schema) {
+func (g *getCommand) warnOfIncompleteCopy(ctx context.Context, b *natskv.Bucket, s *tables.Selection) error {
+	if !keepsEvicted(g.table.Schema) {
 		return nil
 	}
 
 	log, err := b.Info(ctx)
-	if err != nil || !protocol.HasEvicted(log.Retention.Protocol()) {
+	if err != nil || !log.Retention.EvictsCurrentValues {
 		return err
+	}
+	if !limitsOf(b).reached(log) && !mayHaveExpired(log) {
+		return nil
 	}
 
 	putBack := []string{"put-back", "DIR"}

@@ -62,12 +62,17 @@ func (w *putCommand) put(ctx context.Context, args []string) error {
 		return err
 	}
 	conditional := w.conditional() || row.Keeps // a secret that is replaced meanwhile must not come back
+	w.needsRow = w.create || row.Keeps
 	defer w.warnOfWrittenTTL()
 	return w.write(ctx, op.Key, func(old *kv.Update) (*kv.BatchOp, string, error) {
 		if row.Keeps {
 			if op, err = w.encode(row, old); err != nil {
+				w.printWarning(w.kept)
 				return nil, "", err
 			}
+		}
+		if w.create && w.kept != "" {
+			w.printWarning("--create checks only the bucket, and replaces a row that only nodes have; " + w.kept)
 		}
 		op.Put.TTL = nextTTL(row, old)
 		if w.given("ttl") {

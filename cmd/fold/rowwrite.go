@@ -32,6 +32,9 @@ type writeCommand struct {
 	given       func(flag string) bool
 	result      rowResult
 	read        kv.Version // of the key's last message, as current has read it
+	// needsRow is true if the command depends on whether the row exists. current then sets kept to its keptRowHint.
+	needsRow bool
+	kept     string
 }
 
 // rowResult is the result of put, edit and delete.
@@ -80,11 +83,15 @@ func (w *writeCommand) current(ctx context.Context, b *natskv.Bucket, key string
 	}
 	entry, err := bucket.CurrentEntry(ctx, origin, key)
 	w.read = entry.Version
+	if err == nil && (w.needsRow || w.ifRevision != 0) {
+		w.kept, err = w.keptRowHint(ctx, origin, key, entry.Op)
+	}
+
 	switch {
 	case err != nil:
 		return nil, err
 	case entry.Op != kv.OpPut && w.ifRevision != 0:
-		return nil, w.noRow(key)
+		return nil, w.noRow(key, w.kept)
 	case entry.Op != kv.OpPut:
 		return nil, nil
 	case w.ifRevision != 0 && entry.Version.Seq() != w.ifRevision:

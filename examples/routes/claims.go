@@ -21,8 +21,10 @@ var errTaken = errors.New("the domain belongs to another tenant")
 
 // claims gives each domain to the first tenant that asks for it.
 type claims struct {
-	bucket  runtime.Bucket
+	rows    rows
 	domains domainsv1fold.DomainWriter
+	// refuseNew is set if rows may lack a claim.
+	refuseNew bool
 }
 
 // claim gives domain to tenant, or returns errTaken. Of two concurrent calls of Create, only one succeeds.
@@ -32,13 +34,16 @@ func (c claims) claim(ctx context.Context, tenant, domain string) error {
 		switch {
 		case err != nil:
 			return err
-		case exists && claim.New.GetTenant() == tenant:
+		case exists && claim.Value.GetTenant() == tenant:
 			return nil
 		case exists:
-			return taken(claim.New.GetTenant(), domain)
+			return taken(claim.Value.GetTenant(), domain)
 		}
 		if err := c.checkFree(ctx, tenant, domain); err != nil {
 			return err
+		}
+		if c.refuseNew {
+			return fmt.Errorf("%w; if no other tenant has %s, pass --force", errIncomplete, domain)
 		}
 		if _, err := c.domains.Create(ctx, &domainsv1.Domain{Host: domain, Tenant: tenant}); !errors.Is(err, kv.ErrConflict) {
 			return err
@@ -49,29 +54,19 @@ func (c claims) claim(ctx context.Context, tenant, domain string) error {
 // release frees domain, if it belongs to tenant.
 func (c claims) release(ctx context.Context, tenant, domain string) error {
 	claim, exists, err := c.get(ctx, domain)
-	if err != nil || !exists || claim.New.GetTenant() != tenant {
+	if err != nil || !exists || claim.Value.GetTenant() != tenant {
 		return err
 	}
 	return c.domains.Delete(ctx, claim.Key, fold.At(claim.Rev))
 }
 
-// get reads the claim of domain from the bucket.
-func (c claims) get(ctx context.Context, domain string) (claim domainsv1fold.DomainEvent, exists bool, _ error) {
-	key, err := domainsv1fold.DomainKey{Host: domain}.AppendKey(nil)
-	if err != nil {
+// get reads the claim of domain.
+func (c claims) get(ctx context.Context, domain string) (claim domainsv1fold.DomainRow, exists bool, _ error) {
+	key := domainsv1fold.DomainKey{Host: domain}
+	if _, err := key.AppendKey(nil); err != nil {
 		return claim, false, nil // nobody can claim what is no host name
 	}
-	entry, err := c.bucket.Get(ctx, string(key))
-	if errors.Is(err, kv.ErrKeyNotFound) {
-		return claim, false, nil
-	} else if err != nil {
-		return claim, false, err
-	}
-	claim, rejection := domainsv1fold.ParseDomain(entry.Update)
-	if rejection != nil {
-		return claim, false, rejection
-	}
-	return claim, true, nil
+	return c.rows.claim(ctx, key)
 }
 
 // checkFree returns errTaken if domain would take requests from another tenant. That tenant may have a wildcard above it, or a
@@ -90,7 +85,7 @@ func (c claims) checkFree(ctx context.Context, tenant, domain string) error {
 		if err != nil {
 			return err
 		}
-		if has := cmp.Or(claim.New.GetTenant(), routed[name]); has == tenant {
+		if has := cmp.Or(claim.Value.GetTenant(), routed[name]); has == tenant {
 			return nil
 		} else if has != "" {
 			return taken(has, name)
@@ -102,19 +97,12 @@ func (c claims) checkFree(ctx context.Context, tenant, domain string) error {
 // tenantsWithRoutes returns a tenant for each of the domains that has a route. It lists the keys of all routes, since routers
 // serve a route in any spelling. It ignores the values, since routers keep a route whose newest value is rejected.
 func (c claims) tenantsWithRoutes(ctx context.Context, domains []string) (map[string]string, error) {
-	scope, err := runtime.Prefixes(routesv1fold.RouteAll().String())
+	keys, err := c.rows.routeKeys(ctx, routesv1fold.RouteAll())
 	if err != nil {
 		return nil, err
 	}
 	tenants := map[string]string{}
-	for entry, err := range c.bucket.Keys(ctx, scope) {
-		if err != nil {
-			return nil, err
-		}
-		key, err := routesv1fold.ParseRouteKey(entry.Key)
-		if err != nil {
-			continue // no router serves it
-		}
+	for _, key := range keys {
 		if host := runtime.CanonicalHost(key.Domain); slices.Contains(domains, host) {
 			tenants[host] = cmp.Or(tenants[host], key.Tenant)
 		}

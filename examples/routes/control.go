@@ -25,7 +25,7 @@ import (
 	"github.com/typedfold/fold/examples/routes/router"
 )
 
-// controlFlags are the flags of the commands that write and read the bucket. They need no fold.
+// controlFlags are the flags of the commands that write and read the bucket. They need a fold only if it evicts.
 type controlFlags struct {
 	nats      quickstart.NATS
 	timeout   time.Duration
@@ -36,6 +36,7 @@ type controlFlags struct {
 	node      string
 	token     string
 	unhealthy bool
+	force     bool
 }
 
 func control(ctx context.Context, name string, args []string, stdout, stderr io.Writer) error {
@@ -44,7 +45,7 @@ func control(ctx context.Context, name string, args []string, stdout, stderr io.
 	fs.SetOutput(stderr)
 	c.nats.Flags(fs)
 	fs.Lookup("server").Usage = "NATS `URL` (required)"
-	fs.DurationVar(&c.timeout, "timeout", 10*time.Second, "how long the command may take")
+	fs.DurationVar(&c.timeout, "timeout", 30*time.Second, "how long the command may take")
 	switch name {
 	case "list":
 		fs.BoolVar(&c.unhealthy, "unhealthy", false, "leave out the routes whose origin answered the last probe of controller --probe")
@@ -56,6 +57,9 @@ func control(ctx context.Context, name string, args []string, stdout, stderr io.
 		fallthrough
 	case "delete":
 		fs.Uint64Var(&c.rev, "rev", 0, "fail unless the route is at this `revision`, as shown by list")
+	}
+	if name == "put" || name == "claim" {
+		fs.BoolVar(&c.force, "force", false, "claim the domain even if no router supplies the evicted claims")
 	}
 	if name != "list" {
 		fs.StringVar(&c.token, "fencing-token", "", "write only if this fencing `token` is installed")
@@ -72,7 +76,9 @@ func control(ctx context.Context, name string, args []string, stdout, stderr io.
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
-	return c.nats.Run(ctx, func(nc *nats.Conn, _, _ string) error { return c.run(ctx, nc, name, args, stdout) })
+	return c.nats.Run(ctx, func(nc *nats.Conn, _, tmp string) error {
+		return withFenceHint(c.run(ctx, nc, tmp, name, args, stdout, stderr))
+	})
 }
 
 // checkArgs returns an error if a command has too many or too few arguments.
@@ -88,7 +94,9 @@ func checkArgs(name string, args []string) error {
 	return nil
 }
 
-func (c controlFlags) run(ctx context.Context, nc *nats.Conn, name string, args []string, stdout io.Writer) error {
+func (c controlFlags) run(
+	ctx context.Context, nc *nats.Conn, dir, name string, args []string, stdout, stderr io.Writer,
+) error {
 	js, err := jetstream.New(nc)
 	if err != nil {
 		return err
@@ -97,16 +105,26 @@ func (c controlFlags) run(ctx context.Context, nc *nats.Conn, name string, args 
 	if err != nil {
 		return err
 	}
-	if name == "list" {
-		return c.list(ctx, bucket, args, stdout)
+
+	info, err := bucket.Info(ctx)
+	if err != nil {
+		return err
 	}
-	return withFenceHint(c.write(ctx, bucket, name, args, stdout))
+	if info.Retention.MaxAge > 0 || info.Retention.EvictsByLimit {
+		return c.runOnNode(ctx, nc, dir, name, args, stdout, stderr)
+	}
+
+	if name == "list" {
+		return c.list(ctx, bucketRows{bucket}, args, stdout)
+	}
+	token := fold.WithFencingToken(c.token)
+	domains := claims{rows: bucketRows{bucket}, domains: domainsv1fold.NewDomainWriter(bucket, token)}
+	return c.write(ctx, routesv1fold.NewRouteWriter(bucket, token), domains, name, args, stdout)
 }
 
-func (c controlFlags) write(ctx context.Context, bucket runtime.Bucket, name string, args []string, stdout io.Writer) (err error) {
-	token := fold.WithFencingToken(c.token)
-	w := routesv1fold.NewRouteWriter(bucket, token)
-	domains := claims{bucket, domainsv1fold.NewDomainWriter(bucket, token)}
+func (c controlFlags) write(
+	ctx context.Context, w routesv1fold.RouteWriter, domains claims, name string, args []string, stdout io.Writer,
+) (err error) {
 	var rev routesv1fold.RouteRev
 	switch name {
 	case "put":
@@ -168,7 +186,7 @@ func move(ctx context.Context, w routesv1fold.RouteWriter, args []string) (route
 // delete removes a tenant's route in every spelling of its domain, since routers serve them all. With --rev it removes only
 // the given spelling. It frees the domain if no route is left.
 func (c controlFlags) delete(ctx context.Context, w routesv1fold.RouteWriter, domains claims, key routesv1fold.RouteKey, stdout io.Writer) error {
-	keys, err := spellings(ctx, domains.bucket, key)
+	keys, err := spellings(ctx, domains.rows, key)
 	if err != nil {
 		return err
 	}
@@ -194,53 +212,35 @@ func (c controlFlags) delete(ctx context.Context, w routesv1fold.RouteWriter, do
 	return domains.release(ctx, key.Tenant, host)
 }
 
-// spellings returns the keys in the bucket that have the tenant of want, and its domain in any spelling.
-func spellings(ctx context.Context, bucket runtime.Bucket, want routesv1fold.RouteKey) (keys []routesv1fold.RouteKey, _ error) {
-	scope, err := runtime.Prefixes(routesv1fold.RouteByTenant(want.Tenant).String())
-	if err != nil {
-		return nil, err
-	}
-	for entry, err := range bucket.Keys(ctx, scope) {
-		if err != nil {
-			return nil, err
-		}
-		key, err := routesv1fold.ParseRouteKey(entry.Key)
-		if err == nil && key.Tenant == want.Tenant && runtime.CanonicalHost(key.Domain) == runtime.CanonicalHost(want.Domain) {
-			keys = append(keys, key)
-		}
-	}
-	return keys, nil
+// spellings returns the keys that have the tenant of want, and its domain in any spelling.
+func spellings(ctx context.Context, from rows, want routesv1fold.RouteKey) ([]routesv1fold.RouteKey, error) {
+	keys, err := from.routeKeys(ctx, routesv1fold.RouteByTenant(want.Tenant))
+	return slices.DeleteFunc(keys, func(key routesv1fold.RouteKey) bool {
+		return key.Tenant != want.Tenant || runtime.CanonicalHost(key.Domain) != runtime.CanonicalHost(want.Domain)
+	}), err
 }
 
-// list reads the bucket itself, through the table's own parser.
-func (c controlFlags) list(ctx context.Context, bucket runtime.Bucket, args []string, stdout io.Writer) error {
+// list prints the routes, and then the rejected values.
+func (c controlFlags) list(ctx context.Context, from rows, args []string, stdout io.Writer) error {
 	prefix := routesv1fold.RouteAll()
 	if len(args) > 0 {
 		prefix = routesv1fold.RouteByTenant(args[0])
 	}
-	scope, err := runtime.Prefixes(prefix.String())
+	routes, rejected, err := from.routes(ctx, prefix)
 	if err != nil {
 		return err
 	}
-	var routes []routesv1fold.RouteEvent
-	var rejected []*fold.Rejection
-	for entry, err := range bucket.Scan(ctx, scope) {
-		if err != nil {
-			return err
-		}
-		if route, rej := routesv1fold.ParseRoute(entry.Update); rej != nil {
-			rejected = append(rejected, rej)
-		} else if !c.unhealthy || !route.New.GetHealthy() {
-			routes = append(routes, route)
-		}
+	if c.unhealthy {
+		routes = slices.DeleteFunc(routes, func(r routesv1fold.RouteRow) bool { return r.Value.GetHealthy() })
 	}
-	slices.SortFunc(routes, func(a, b routesv1fold.RouteEvent) int {
+	slices.SortFunc(routes, func(a, b routesv1fold.RouteRow) int {
 		return strings.Compare(a.Key.String(), b.Key.String())
 	})
 	t := tabwriter.NewWriter(stdout, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "TENANT\tDOMAIN\tORIGIN\tENABLED\tWEIGHT\tREVISION")
 	for _, r := range routes {
-		fmt.Fprintf(t, "%s\t%s\t%s\t%t\t%d\t%d\n", r.Key.Tenant, r.Key.Domain, r.New.GetOrigin(), r.New.GetEnabled(), r.New.GetWeight(), r.Rev.Seq())
+		fmt.Fprintf(t, "%s\t%s\t%s\t%t\t%d\t%d\n",
+			r.Key.Tenant, r.Key.Domain, r.Value.GetOrigin(), r.Value.GetEnabled(), r.Value.GetWeight(), r.Rev.Seq())
 	}
 	for _, r := range rejected {
 		fmt.Fprintf(t, "rejected: %v\n", r)

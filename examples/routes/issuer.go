@@ -130,7 +130,9 @@ func (n node) issuer(ctx context.Context, ca *authority) (err error) {
 	is := issuer{issue: ca.issue}
 	opts := []fold.Option{createBucket, fold.Logger(n.log)}
 	onlyDomains := fold.Scope(domainsv1fold.DomainAll().String())
-	if is.domains, err = fold.Open(ctx, n.nc, filepath.Join(n.dir, "edge"), domainsv1fold.Edge, append(opts, onlyDomains)...); err != nil {
+	edgeOpts := append(opts, onlyDomains, artifactsIf(n.artifacts))
+	is.domains, err = fold.Open(ctx, n.nc, filepath.Join(n.dir, "edge"), domainsv1fold.Edge, edgeOpts...)
+	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, is.domains.Close()) }()
@@ -154,6 +156,7 @@ func runIssuer(ctx context.Context, args []string, stdout, stderr io.Writer) err
 	n := node{stdout: stdout, log: slog.New(slog.NewTextHandler(stderr, nil))}
 	server := quickstart.NATS{Name: "routes-issuer"}
 	fs := n.flags(&server, stderr)
+	fs.BoolVar(&n.artifacts, "artifacts", false, artifactsUsage)
 	certFile := fs.String("ca-cert", "", "PEM `file` with the authority's certificate (required)")
 	keyFile := fs.String("ca-key", "", "PEM `file` with the authority's private key (required)")
 	if err := fs.Parse(args); err != nil {

@@ -28,7 +28,7 @@ const usage = `usage: routes [command] [flags] [arguments]
   put TENANT DOMAIN ORIGIN        claim the domain and write a fixed route; DOMAIN may be *.name, or *
   move TENANT DOMAIN ORIGIN       send an existing route to another origin
   delete TENANT DOMAIN            remove a route, and free its domain
-  list [TENANT]                   what the bucket holds
+  list [TENANT]                   print the fixed routes
 
 Each command has -h. Flags may also follow the arguments. Put -- before arguments that start with a dash.
 `

@@ -69,10 +69,7 @@ func must(t *testing.T, args ...string) string {
 var longRunning = regexp.MustCompile(`^go run ./examples/routes (serve|edge|controller|issuer) `)
 
 func TestReadme(t *testing.T) {
-	commands, err := exampletest.ReadmeCommands("README.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	commands, _ := readmeCommands(t)
 	s := startServe(t)
 	nats := s.Printed(t, regexp.MustCompile(`nats://\S+:\d+`))[0]
 	ran := map[string]int{}
@@ -88,12 +85,7 @@ func TestReadme(t *testing.T) {
 			})
 		case strings.HasPrefix(line, "openssl "): // TestTLS makes these files in Go
 		case strings.HasPrefix(line, "curl "):
-			host, url := "", words[len(words)-1]
-			for _, w := range words {
-				if h, ok := strings.CutPrefix(w, "Host: "); ok {
-					host = h
-				}
-			}
+			host, url := hostHeader(words), words[len(words)-1]
 			url = strings.NewReplacer("127.0.0.1:8080", s.front, "127.0.0.1:8081", s.admin).Replace(url)
 			want := map[string]string{
 				"www.example.com": "200 origin red", "any.thing.example.com": "200 origin blue", "old.example.com": "503 ", "nobody.example": "404 ",

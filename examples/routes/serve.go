@@ -9,6 +9,7 @@ import (
 	"io"
 	"log/slog"
 	"os/signal"
+	"slices"
 	"syscall"
 	"time"
 
@@ -43,6 +44,9 @@ func serve(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 		"with --join, the `name` of this node, unique in the fleet (default: the host's name)")
 	forgetAfter := fs.Duration("forget-after", 0, "with --join, how long the fleet waits for this node after its last heartbeat; only another running node then removes it (default: until it is back)")
 	strict := fs.Bool("strict-readiness", false, "with --join, fail /readyz and all requests whenever fold wait could pass without this node")
+	artifacts := fs.Bool("artifacts", false, artifactsUsage)
+	maxAge := fs.Duration("max-age", 0,
+		"with --artifacts, the `age` at which the embedded server evicts routes and claims (default: never)")
 	if err := quickstart.ParseFlags(fs, args); err != nil {
 		return err
 	}
@@ -53,6 +57,9 @@ func serve(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	}
 	if *certs != "" && *tlsAddr == "" {
 		return errors.New("--certs needs --tls")
+	}
+	if *maxAge != 0 && (!*artifacts || server.Server != "") {
+		return errors.New("--max-age needs --artifacts, and the embedded server")
 	}
 	log := slog.New(slog.NewTextHandler(stderr, nil))
 	opts := []fold.Option{fold.Logger(log), createBucket, fold.Overlap()}
@@ -74,7 +81,8 @@ func serve(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 			return err
 		}
 		defer func() { err = errors.Join(err, admin.Shutdown(*grace)) }()
-		r, err := router.Open(ctx, nc, cmp.Or(*data, tmp+"/edge"), log, opts...)
+		edgeOpts := []fold.Option{artifactsIf(*artifacts), func(c *fold.Config) { c.NATS.MaxAge = *maxAge }}
+		r, err := router.Open(ctx, nc, cmp.Or(*data, tmp+"/edge"), log, slices.Concat(opts, edgeOpts)...)
 		if err != nil {
 			return err
 		}
@@ -88,7 +96,7 @@ func serve(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 			}
 		}
 		if embedded != "" {
-			stop, err := startSample(ctx, nc, tmp, log)
+			stop, err := startSample(ctx, nc, tmp, *artifacts, log)
 			defer stop()
 			if err != nil {
 				return err

@@ -37,7 +37,7 @@ func Example_artifactsInNATS() {
 	ctx, nc, data, stop := sandbox.Start("edge")
 	defer stop()
 
-	db, err := fold.Open(ctx, nc, data, routesv1fold.Edge, fold.Artifacts())
+	db, err := fold.Open(ctx, nc, data, routesv1fold.Edge, fold.Artifacts(), fold.KeptRowsExist())
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -235,6 +235,10 @@ func (w *writer) settle(ctx context.Context, part []*Change) error {
 			AsWanted: c.leaves(now) && (!w.EqualConflicts || c.State == Unknown), OnlyStatus: c.onlyStatusChanged(now),
 			Unanswered: c.State == Unknown,
 		}
+		stillAbsent := w.kept != nil && !reread.Existed && now.Op == kv.OpAgedOut
+		if stillAbsent { // the node keeps no row, so it was a delete marker that aged out
+			reread.Found = 0
+		}
 		switch Recheck(reread) {
 		case Pending: // an Unknown one may still arrive
 			if reread.OnlyStatus {

@@ -8,6 +8,7 @@ import (
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
+	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/schema"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
@@ -85,10 +86,11 @@ func mayHaveEvicted(ctx context.Context, b *natskv.Bucket) (bool, error) {
 	return limits.reached(log), nil
 }
 
-// mayHaveExpired reports whether a value may have left the log at the end of its own TTL. Any overwrite looks the same,
-// so only the commands that would otherwise lose a row, or fail to remove one, warn of it.
+// mayHaveExpired reports whether a value may have left the log at the end of its own TTL, or under a limit that
+// has since been raised. An overwrite can look the same, so only the commands that would otherwise lose a row, or fail
+// to remove one, warn of it.
 func mayHaveExpired(log kv.LogInfo) bool {
-	return log.Retention.EvictsInside && !log.Retention.Complete
+	return protocol.HasEvicted(log.Retention.Protocol())
 }
 
 // showKept returns the advice that shows the nodes' rows. selection is a table and some of its key fields.

@@ -117,3 +117,12 @@ func TestFormatOfIncompleteUndo(t *testing.T) {
 	const want = `{"$undo":"test HASH incomplete after 2 until 3 created TIME"}` + "\n"
 	testkit.Released(t, "an incomplete undo file", saved, want)
 }
+
+func TestYoungBucketMayHaveEvictedUnderALowerMaxAge(t *testing.T) {
+	for first, want := range map[uint64]bool{1: false, 2: true} {
+		log := kv.LogInfo{Retention: kv.Retention{EvictsCurrentValues: true, MaxAge: time.Hour, First: first}}
+		if got := mayHaveExpired(log); got != want {
+			t.Errorf("with the first revision %d: got %t, want %t", first, got, want)
+		}
+	}
+}

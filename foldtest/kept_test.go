@@ -192,7 +192,8 @@ func TestNodeThatMissedAChangeWritesNoKeptRow(t *testing.T) {
 		w.Reconnect()
 
 		for _, when := range []string{"at once", "after the audit"} {
-			if _, err := w.Tables.App.Mutate(t.Context(), shopApp, appendToOrigin); !errors.Is(err, fold.ErrNotWritten) {
+			_, err := w.Tables.App.Mutate(t.Context(), shopApp, appendToOrigin)
+			if !errors.Is(err, fold.ErrNotWritten) {
 				t.Errorf("Mutate %s: got %v, want ErrNotWritten", when, err)
 			}
 			if err := w.Tables.App.Delete(t.Context(), shopApp, fold.At(w.shop)); !errors.Is(err, fold.ErrNotWritten) {

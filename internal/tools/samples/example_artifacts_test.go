@@ -24,7 +24,7 @@ func Example_artifactsOutsideNATS() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	db, err := fold.Open(ctx, nc, data, routesv1fold.Edge, fold.Artifacts(store))
+	db, err := fold.Open(ctx, nc, data, routesv1fold.Edge, fold.Artifacts(store), fold.KeptRowsExist())
 	if err != nil {
 		log.Fatal(err)
 	}

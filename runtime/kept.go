@@ -26,15 +26,15 @@ func (w *writer) keptTable() *table {
 }
 
 // writesKept reports whether conditional writes use kept rows. Without artifacts, nodes differ in which they have.
-func (f *Fold) writesKept() bool { return f.o.Repair.Source != nil }
+func writesKept(f *Fold) bool { return f.o.Repair.Source != nil }
 
 // isBounded is bucket.IsBounded for the settings that the fold has last read.
-func (f *Fold) isBounded() bool {
+func isBounded(f *Fold) bool {
 	return bucket.IsBounded(f.follower.Retention(), f.Cursor().SeenEvicting)
 }
 
 // mayEvict is like isBounded, but TTLs count too.
-func (f *Fold) mayEvict() bool {
+func mayEvict(f *Fold) bool {
 	return f.follower.Retention().EvictsCurrentValues || f.Cursor().SeenEvicting
 }
 
@@ -50,10 +50,10 @@ func (t *table) header(key string) (store.Record, error) {
 
 // mayKeep reports whether the table has a row at key, or can't tell. A node with a broken disk must still be able to
 // write to a bucket that does not evict.
-func (f *Fold) mayKeep(t *table, key string) bool {
+func mayKeep(f *Fold, t *table, key string) bool {
 	row, err := t.header(key)
 	if err != nil {
-		return f.isBounded()
+		return isBounded(f)
 	}
 	return !row.Version.IsUnknown()
 }
@@ -80,7 +80,7 @@ type keptView struct {
 
 // viewKept waits until the fold has applied all that its bucket has evicted. The caller must have read its keys from
 // the bucket already, starting at the time read. The view is nil if only the bucket counts.
-func (f *Fold) viewKept(ctx context.Context, read time.Time) (*keptView, error) {
+func viewKept(ctx context.Context, f *Fold, read time.Time) (*keptView, error) {
 	log, err := f.source.Info(ctx)
 	if err != nil {
 		return nil, err
@@ -149,12 +149,12 @@ func (v *keptView) row(t *table, key string, marker kv.Version) (*keptRow, error
 // findKept is viewKept and row for one key. It sends no request unless the fold has a row there.
 func (w *writer) findKept(ctx context.Context, key string, marker kv.Version, read time.Time) (*keptRow, error) {
 	f, t := w.fold(), w.keptTable()
-	if t == nil || !f.mayKeep(t, key) {
+	if t == nil || !mayKeep(f, t, key) {
 		return nil, nil
 	}
 
-	if f.writesKept() {
-		v, err := f.viewKept(ctx, read)
+	if writesKept(f) {
+		v, err := viewKept(ctx, f, read)
 		if err != nil {
 			return nil, err
 		}
@@ -162,7 +162,7 @@ func (w *writer) findKept(ctx context.Context, key string, marker kv.Version, re
 			return v.row(t, key, marker)
 		}
 	}
-	f.warnIfKept(ctx, t, key)
+	warnIfKept(ctx, f, t, key)
 	return nil, nil
 }
 
@@ -186,8 +186,8 @@ const hintDropRows = "if rows should end when they expire, set on_age_out: ON_AG
 
 // warnIfKept logs, once for each table, that a write takes a kept row for absent. It reads the bucket after the store,
 // so that it does not warn of a row that was just created or deleted.
-func (f *Fold) warnIfKept(ctx context.Context, t *table, key string) {
-	if !f.mayEvict() || t.warnedOfKept.Load() || !f.mayKeep(t, key) {
+func warnIfKept(ctx context.Context, f *Fold, t *table, key string) {
+	if !mayEvict(f) || t.warnedOfKept.Load() || !mayKeep(f, t, key) {
 		return
 	}
 	if logs := f.logs(); logs.Rows != logs.Bucket {
@@ -200,7 +200,7 @@ func (f *Fold) warnIfKept(ctx context.Context, t *table, key string) {
 	}
 
 	hint := hintDropRows
-	if f.isBounded() {
+	if isBounded(f) {
 		hint = "to have all writes see such rows, pass fold.Artifacts() and fold.KeptRowsExist() to Open; " + hint
 	}
 	f.sink.log.Warn("fold: a write treats a row as absent because the bucket has evicted it, but nodes still serve it",

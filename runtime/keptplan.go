@@ -39,13 +39,13 @@ func (k keptForPlan) Write(ctx context.Context, ops []kv.BatchOp, send plan.Send
 func (k keptForPlan) Each(ctx context.Context, read plan.Read, visit func(*kv.Update)) error {
 	if !k.Exist() {
 		_ = k.eachKey(ctx, read, func(key string) (bool, error) { // an unreadable store gets no warning
-			k.f.warnIfKept(ctx, k.t, key)
+			warnIfKept(ctx, k.f, k.t, key)
 			return false, nil
 		})
 		return nil
 	}
 
-	view, err := k.f.viewKept(ctx, time.Now()) // Write looks its rows up again
+	view, err := viewKept(ctx, k.f, time.Now()) // Write looks its rows up again
 	if view == nil {
 		return err
 	}
@@ -61,7 +61,7 @@ func (k keptForPlan) Each(ctx context.Context, read plan.Read, visit func(*kv.Up
 // eachKey calls f with each key of the table that the fold has, and that the plan has looked for in vain.
 func (k keptForPlan) eachKey(ctx context.Context, read plan.Read, f func(key string) (more bool, err error)) error {
 	for _, key := range read.Keys {
-		if read.Found[key] || !k.f.mayKeep(k.t, key) {
+		if read.Found[key] || !mayKeep(k.f, k.t, key) {
 			continue
 		}
 		if more, err := f(key); !more || err != nil {

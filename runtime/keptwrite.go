@@ -84,7 +84,7 @@ func sendBy(ctx context.Context, deadline time.Time, send plan.Send, ops []kv.Ba
 func (k *keptWrite) warnOfCreates(ctx context.Context) {
 	for i := range k.ops {
 		op := &k.ops[i]
-		if op.Kind != kv.BatchCreate || k.f.o.KeptRowsExist || !k.f.isBounded() {
+		if op.Kind != kv.BatchCreate || k.f.o.KeptRowsExist || !isBounded(k.f) {
 			continue
 		}
 		t := k.tableOf(op.Key)
@@ -95,7 +95,7 @@ func (k *keptWrite) warnOfCreates(ctx context.Context) {
 		row, _ := t.header(op.Key) // an unreadable row gets no warning
 		age := time.Since(time.Unix(0, row.UnixNano))
 		if !row.Version.IsUnknown() && bucket.OldEnoughToEvict(k.f.follower.Retention(), age) {
-			k.f.warnIfKept(ctx, t, op.Key)
+			warnIfKept(ctx, k.f, t, op.Key)
 			return // one read is enough for a batch
 		}
 	}
@@ -140,7 +140,7 @@ func (k *keptWrite) dependsOnFold(op *kv.BatchOp) bool {
 		return false
 	}
 	t := k.tableOf(op.Key)
-	return t != nil && k.f.mayKeep(t, op.Key)
+	return t != nil && mayKeep(k.f, t, op.Key)
 }
 
 // isCurrent reports whether the fold still has the row, and there is time left to write it.
@@ -158,7 +158,7 @@ func (k *keptWrite) resolve(ctx context.Context, sent []kv.BatchOp, c *ConflictE
 	}
 	op := &k.ops[i]
 	translated := sent[i].At != op.At
-	mayBeEvicted := c.Gone && (c.Current.IsUnknown() || k.f.mayEvict())
+	mayBeEvicted := c.Gone && (c.Current.IsUnknown() || mayEvict(k.f))
 
 	switch {
 	case sent[i].At == kv.NoMessage() && c.Expected == kv.NoMessage():
@@ -171,8 +171,8 @@ func (k *keptWrite) resolve(ctx context.Context, sent []kv.BatchOp, c *ConflictE
 	case translated:
 	case !mayBeEvicted || !k.dependsOnFold(op):
 		return refusal
-	case !k.f.writesKept():
-		k.f.warnIfKept(ctx, k.tableOf(op.Key), op.Key)
+	case !writesKept(k.f):
+		warnIfKept(ctx, k.f, k.tableOf(op.Key), op.Key)
 		return refusal
 	}
 
@@ -228,7 +228,7 @@ func (k *keptWrite) lookUp(ctx context.Context) error {
 	var view *keptView
 	var err error
 	if slices.ContainsFunc(last, func(e kv.Entry) bool { return bucket.LeavesRow(e.Op) }) {
-		if view, err = k.f.viewKept(ctx, began); err != nil {
+		if view, err = viewKept(ctx, k.f, began); err != nil {
 			return err
 		}
 	}

@@ -316,7 +316,11 @@ func checkedBy(v *schema.Var) string {
 func (e *emitter) getter(i int) *jen.Statement {
 	get := jen.Id("m")
 	for _, f := range e.fields[i] {
-		name, _ := f.MethodName("Get")
+		// Under the hybrid API, a name beside has_name gets Get_Name and GetName. The tag protoopaque keeps the second.
+		name, alias := f.MethodName("Get")
+		if alias == "Get"+f.BuilderFieldName() {
+			name = alias
+		}
 		get = get.Dot(name).Call()
 	}
 	v := &e.Vars[i]

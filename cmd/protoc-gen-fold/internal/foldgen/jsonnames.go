@@ -12,13 +12,15 @@ import (
 )
 
 // implicitJSONNames returns one warning if a table that shares plain JSON with other programs writes fields under names
-// that its schema does not show.
-func implicitJSONNames(t compiled) []string {
+// that its schema does not show. It covers only the files to generate, since imported ones may not be the user's.
+func implicitJSONNames(t compiled, generated []string) []string {
 	isPlainJSON := t.Codec == foldv1.Codec_CODEC_JSON || t.Codec == foldv1.Codec_CODEC_JSON_VALUE
 	if !isPlainJSON || t.From != "" { // no other program reads the rows of a projection
 		return nil
 	}
-	fields := slices.DeleteFunc(jsonMembers(t), showsJSONName)
+	fields := slices.DeleteFunc(jsonMembers(t), func(fd protoreflect.FieldDescriptor) bool {
+		return showsJSONName(fd) || !slices.Contains(generated, fd.ParentFile().Path())
+	})
 	if len(fields) == 0 {
 		return nil
 	}
@@ -30,14 +32,14 @@ func implicitJSONNames(t compiled) []string {
 			name = string(fd.Parent().Name()) + "." + name
 		}
 		written = append(written, fmt.Sprintf("%s as %q", name, fd.JSONName()))
-		options = append(options, fmt.Sprintf("[json_name = %q]", fd.Name()))
+		options = append(options, fmt.Sprintf("[json_name = %q]", fd.JSONName()))
 	}
 
 	at := place(t.md, t.md.ParentFile().SourceLocations().ByDescriptor(t.md).Path)
 	text := fmt.Sprintf("table %s writes %s", t.md.Name(), strings.Join(written, ", "))
-	hint := fmt.Sprintf("if other programs use the schema's names, add %s; "+
-		"if stored rows have the written names, declare those instead, as in [json_name = %q]",
-		strings.Join(options, ", "), fields[0].JSONName())
+	hint := fmt.Sprintf("to keep these names, add %s; if other programs use the schema's names, declare those, "+
+		"as in [json_name = %q], but a value that is stored under %q then reads as unset",
+		strings.Join(options, ", "), fields[0].Name(), fields[0].JSONName())
 	return []string{warning(at, text, hint)}
 }
 

@@ -158,3 +158,15 @@ func TestForeignOptionsAreIgnored(t *testing.T) {
 		}
 	}
 }
+
+func TestHybridKeyUsesTheGetterOfBothBuilds(t *testing.T) {
+	const table = `message Row { option (fold.v1.table) = {bucket: "b" key: "row.{name}"};
+		optional string name = 1; bool has_name = 2; }`
+	req := mustCompile(t, sources{"a.proto": protoFile("example.com/a", table)})
+	files, refusal := generate(with(req, "default_api_level=API_HYBRID", "a.proto"))
+
+	code := fmt.Sprint(files)
+	if !strings.Contains(code, "m.GetName()") || strings.Contains(code, "Get_Name") {
+		t.Errorf("got %s%s, want code that calls only GetName", refusal, code)
+	}
+}

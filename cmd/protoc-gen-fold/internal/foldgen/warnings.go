@@ -31,7 +31,7 @@ func Warnings(req *pluginpb.CodeGeneratorRequest) (texts []string) {
 	for _, t := range tables {
 		texts = append(texts, secretsInKey(t)...)
 		texts = append(texts, unsetInIndexes(t)...)
-		texts = append(texts, implicitJSONNames(t)...)
+		texts = append(texts, implicitJSONNames(t, req.GetFileToGenerate())...)
 	}
 	if len(tables) > 0 {
 		texts = append(texts, oldOptions(files)...)

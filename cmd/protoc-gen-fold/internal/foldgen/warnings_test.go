@@ -123,7 +123,7 @@ func TestAnImplicitJSONNameIsAWarning(t *testing.T) {
 		{"", "int32 max_n = 2;", ""},
 		{"value: CODEC_PROTOJSON", "int32 max_n = 2;", ""},
 		{"value: CODEC_JSON", "int32 max_n = 2;", `writes row_id as "rowId", max_n as "maxN"` + "\n"},
-		{filled, "int32 max_n = 2;", `add [json_name = "max_n"];`},
+		{filled, "int32 max_n = 2;", `to keep these names, add [json_name = "maxN"];`},
 		{filled, `int32 max_n = 2 [json_name = "max_n"];`, ""},
 		{filled, `int32 max_n = 2 [json_name = "maxN"];`, ""},
 		{filled, "In a = 2; repeated In b = 3;", `writes In.per_day as "perDay"` + "\n"},
@@ -141,5 +141,20 @@ func TestAnImplicitJSONNameIsAWarning(t *testing.T) {
 		if len(got) != min(len(c.want), 1) || !strings.Contains(strings.Join(got, ""), c.want) {
 			t.Errorf("%s: got %q, want %q", table, got, c.want)
 		}
+	}
+}
+
+func TestJSONNamesOfImportedMessagesAreNoWarning(t *testing.T) {
+	req := mustCompile(t, sources{
+		"in.proto": protoFile("example.com/in", "message In { int32 per_day = 1; }"),
+		"a.proto": protoFile("example.com/a", `import "in.proto"; message Row {
+			option (fold.v1.table) = {bucket: "b" key: "row.{id}" value: CODEC_JSON}; string id = 1; In in = 2; }`),
+	})
+
+	if got := foldgen.Warnings(with(req, "", "a.proto")); len(got) != 0 {
+		t.Errorf("with in.proto imported: got %q, want no warning", got)
+	}
+	if got := foldgen.Warnings(with(req, "", "in.proto", "a.proto")); len(got) != 1 {
+		t.Errorf("with in.proto generated: got %q, want one warning", got)
 	}
 }

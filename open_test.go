@@ -232,6 +232,10 @@ func TestCreatingOneReplicaOnAClusterWarns(t *testing.T) {
 	testkit.Must(t, err)
 	defer cluster.Close()
 
+	named, err := natstest.NewProcess(t, natstest.Newest, "cluster { name: east }").Connect()
+	testkit.Must(t, err)
+	defer named.Close()
+
 	for _, c := range []struct {
 		name, bucket   string
 		nc             *nats.Conn
@@ -242,6 +246,7 @@ func TestCreatingOneReplicaOnAClusterWarns(t *testing.T) {
 		{"one replica", "b", cluster, 1, 0},
 		{"three replicas", "c", cluster, 3, 0},
 		{"a single server", "d", nodetest.Connect(t, natstest.New(t)), 0, 0},
+		{"a single server with a cluster name", "e", named, 0, 0},
 	} {
 		log := testkit.NewLog(t, c.name)
 		db, err := fold.Open(testkit.Context(t), c.nc, t.TempDir(), naturalv1fold.Test, nodetest.NoBallast,
@@ -254,6 +259,17 @@ func TestCreatingOneReplicaOnAClusterWarns(t *testing.T) {
 		if got := strings.Count(log.String(), "`fold bucket check "+c.bucket+" --fix --replicas 3`"); got != c.want {
 			t.Errorf("%s: got %d warnings, want %d", c.name, got, c.want)
 		}
+	}
+}
+
+func TestASingleServerRefusesReplicasWithAHint(t *testing.T) {
+	t.Parallel()
+	js := testkit.Value(jetstream.New(nodetest.Connect(t, natstest.New(t))))
+
+	const want = "set fold.BucketConfig.Replicas to 1"
+	_, err := natskv.Open(testkit.Context(t), js, "b", natskv.BucketConfig{Replicas: 3})
+	if err == nil || !strings.Contains(err.Error(), want) {
+		t.Errorf("got %v, want an error with %q", err, want)
 	}
 }
 

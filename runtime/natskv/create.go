@@ -36,11 +36,12 @@ func (c creator) create(ctx context.Context) (*jetstream.StreamInfo, error) {
 		return nil, err
 	}
 	// Some providers reply late or in another format. Send the request once more, and let the lookup decide.
-	err := c.stream.API.Request(ctx, "STREAM.CREATE."+c.stream.Name, cfg, new(jetstream.StreamInfo))
+	var reply jetstream.StreamInfo
+	err := c.stream.API.Request(ctx, "STREAM.CREATE."+c.stream.Name, cfg, &reply)
 	if jsclient.Code(err) == jsclient.CodeConsumerLimit {
 		// The account has a lower limit, which replaces the server's default too.
 		cfg.MaxConsumers = -1
-		err = c.stream.API.Request(ctx, "STREAM.CREATE."+c.stream.Name, cfg, new(jetstream.StreamInfo))
+		err = c.stream.API.Request(ctx, "STREAM.CREATE."+c.stream.Name, cfg, &reply)
 	}
 	if ctx.Err() == nil && (errors.Is(err, jsclient.ErrUnparsable) || jsclient.IsNoAnswer(err)) {
 		err = c.stream.API.Request(ctx, "STREAM.CREATE."+c.stream.Name, cfg, nil)
@@ -66,14 +67,15 @@ func (c creator) create(ctx context.Context) (*jetstream.StreamInfo, error) {
 		c.awaitReplicas(ctx, info)
 	}
 	if lookup == nil && created {
-		c.warnOfOneReplica(info)
+		c.warnOfOneReplica(&reply)
 	}
 	return info, lookup
 }
 
 // warnOfOneReplica warns if a new bucket is on only one server of a cluster, unless the user has asked for that.
-func (c creator) warnOfOneReplica(info *jetstream.StreamInfo) {
-	if !c.replicasUnset || !jsapi.Clustered(info) {
+// It takes the reply to the creation, since a lookup also names a cluster on a single server that has a cluster name.
+func (c creator) warnOfOneReplica(reply *jetstream.StreamInfo) {
+	if !c.replicasUnset || !jsapi.Clustered(reply) {
 		return
 	}
 
@@ -158,6 +160,9 @@ func (c creator) createRefused(err error) error {
 	if jsclient.Code(err) == jsclient.CodeMaxBytesRequired {
 		return c.stream.Unsupported("create bucket", "MaxBytes", "needs a size limit in this account: "+err.Error(),
 			"set fold.BucketConfig.MaxBytes")
+	}
+	if jsclient.Code(err) == jsclient.CodeNotClustered {
+		return fmt.Errorf("create: %w; set fold.BucketConfig.Replicas to 1, or connect to a cluster", err)
 	}
 	return fmt.Errorf("create: %w", err)
 }

@@ -27,6 +27,7 @@ const (
 	CodeWrongLastSeqConstant = 10164
 	CodeInsufficient         = 10023
 	CodeMessageTooLarge      = 10054
+	CodeNotClustered         = 10074
 	CodeStoreFailed          = 10077
 	CodeRollupRefused        = 10111
 	CodeMaxBytesRequired     = 10113

@@ -68,7 +68,8 @@ func (l evictionLimits) reached(log kv.LogInfo) bool {
 	byAge := l.hasMaxAge && !isYoung
 	byBytes := l.bytes > 0 && log.Bytes >= l.bytes/shrinkFactor
 	byMessages := l.messages > 0 && log.Last > l.messages && log.Messages >= l.messages/shrinkFactor
-	return byAge || byBytes || byMessages
+	bySize := log.First > 1 && (byBytes || byMessages) // a full bucket removes its first message first
+	return byAge || bySize
 }
 
 // mayHaveEvicted reports whether b may have evicted a row by its max age or its size. It makes a request only if b

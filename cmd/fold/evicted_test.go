@@ -31,11 +31,12 @@ func TestEvictionLimitsReached(t *testing.T) {
 		{"never written", byAge, time.Hour, kv.LogInfo{}, false},
 		{"emptied under a lower max age", byAge, time.Minute, kv.LogInfo{Last: 9}, true},
 		{"young mirror", byAge, time.Minute, kv.LogInfo{Last: 9, Messages: 1, Mirror: true}, true},
-		{"few bytes", byBytes, 0, kv.LogInfo{Last: 900, Messages: 1, Bytes: 100}, false},
-		{"half of the bytes", byBytes, 0, kv.LogInfo{Last: 900, Messages: 50, Bytes: 5000}, true},
-		{"few messages", byMessages, 0, kv.LogInfo{Last: 900, Messages: 2}, false},
-		{"too few writes", byMessages, 0, kv.LogInfo{Last: 100, Messages: 99}, false},
-		{"full of messages", byMessages, 0, kv.LogInfo{Last: 101, Messages: 100}, true},
+		{"few bytes", byBytes, 0, kv.LogInfo{First: 2, Last: 900, Messages: 1, Bytes: 100}, false},
+		{"half of the bytes", byBytes, 0, kv.LogInfo{First: 2, Last: 900, Messages: 50, Bytes: 5000}, true},
+		{"with its first message", byBytes, 0, kv.LogInfo{First: 1, Last: 900, Messages: 50, Bytes: 5000}, false},
+		{"few messages", byMessages, 0, kv.LogInfo{First: 2, Last: 900, Messages: 2}, false},
+		{"too few writes", byMessages, 0, kv.LogInfo{First: 2, Last: 100, Messages: 99}, false},
+		{"full of messages", byMessages, 0, kv.LogInfo{First: 2, Last: 101, Messages: 100}, true},
 	} {
 		c.log.Created = time.Unix(1e9, 0)
 		c.log.ServerTime = c.log.Created.Add(c.age)

@@ -37,8 +37,8 @@ func TestEndingEvictionNeedsYes(t *testing.T) {
 			d.expect(0, fix, "fixed:")
 			continue
 		}
-		d.expect(1, fix, "first use `fold put-back DIR", "--yes")
-		d.expect(0, fix+" --yes", "now use `fold put-back DIR")
+		d.expect(1, fix, "first use `fold restore-bucket DIR --keep-later", "--yes")
+		d.expect(0, fix+" --yes", "now use `fold restore-bucket DIR --keep-later")
 	}
 }
 

@@ -51,13 +51,14 @@ func (g *getCommand) warnOfIncompleteCopy(ctx context.Context, b *natskv.Bucket,
 		return nil
 	}
 
-	putBack := []string{"put-back", "DIR"}
+	restore := []string{"restore-bucket", "DIR"}
 	if s.Prefix != "" {
-		putBack = append(putBack, s.Prefix)
+		restore = append(restore, s.Prefix)
 	}
+	restore = append(restore, "--keep-later")
 	fmt.Fprintf(g.Stderr, "fold: warning: the copy lacks any row that has expired or was evicted from the bucket, "+
 		"and nodes keep such rows; to include them, first run %s with the store of a live node\n",
-		g.backquoted(putBack...))
+		g.backquoted(restore...))
 	return nil
 }
 

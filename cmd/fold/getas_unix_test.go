@@ -160,7 +160,7 @@ func TestGetAsWarnsOnlyIfNodesMayKeepMoreRows(t *testing.T) {
 	check := func(when string, want bool) {
 		t.Helper()
 		out := w.world.expect(t, cli.ExitOK, "get", "Route", "--as=Route", "--show-secrets", "--schema", w.dir+"/proto")
-		if got := strings.Contains(out, "`fold put-back DIR route."); got != want {
+		if got := strings.Contains(out, "`fold restore-bucket DIR route. --keep-later"); got != want {
 			t.Errorf("%s: warned is %v, want %v:\n%s", when, got, want, out)
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/foldhttp"
 	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/store"
 )
 
 type putBackFlags struct {
@@ -53,6 +54,8 @@ type putBackResult struct {
 	StillRejectedKeys exampleKeys `json:"still_rejected_keys,omitempty"`
 	// Incomplete gives the reason for exit code 1.
 	Incomplete string `json:"incomplete,omitempty"`
+
+	withTTL uint64 // how many of the selected values had a TTL
 }
 
 func (p *program) putBackVerb() *cobra.Command {
@@ -61,14 +64,18 @@ func (p *program) putBackVerb() *cobra.Command {
 	c := p.verb(use, "Copy the rows that a bucket has lost from a fold or an artifact",
 		`Create each key that a running fold, a stopped store or an artifact has and the bucket lacks. No value is overwritten,
 so the command can be repeated. Keys that were deleted on purpose return too, unless PREFIX or --deleted-since excludes them.
-After a restore from an older backup use fold restore-bucket, which also writes newer values and deletes.
+So do rows that have expired, and rows that are deleted while the command starts.
+
+To refill a bucket that was restored, re-created or purged, or to write back evicted rows, use
+fold restore-bucket DIR --keep-later instead. It respects later deletes, and keeps TTLs.
 
 With --rejected, instead replace each value that the fold rejected with the last one that it accepted.
 The exit code is then 1 if the fold has no such value for one of them.
 
 The bucket must exist, and its keys must fit in memory. An artifact is verified first. Keys that aged out return
 too, and a key whose newest value was rejected gets the last accepted one. Values keep their content type but lose
-their TTL, and are written in no fixed order. Keys that are invalid in a bucket, such as a@b, are skipped.`,
+their TTL, and are written in no fixed order. A warning counts the lost TTLs that the store has recorded.
+Keys that are invalid in a bucket, such as a@b, are skipped.`,
 		1, &f.json, func(ctx context.Context, args []string) error {
 			if err := f.parse(args); err != nil {
 				return err
@@ -188,6 +195,14 @@ func (p *program) putBack(ctx context.Context, f *putBackFlags, path string, x *
 			if listed[row.Key].op.Removes() {
 				r.Deleted++
 			}
+
+			ttl, err := store.TTLOf(x.store, row.Key, value.Revision)
+			if err != nil {
+				return fmt.Errorf("key %q: %w", row.Key, err)
+			}
+			if ttl > 0 {
+				r.withTTL++
+			}
 		}
 		return nil
 	})
@@ -200,6 +215,10 @@ func (p *program) putBack(ctx context.Context, f *putBackFlags, path string, x *
 	}
 	if err := p.checkPrefix(&f.prefix, path, since...); err != nil {
 		return err
+	}
+	if r.withTTL > 0 {
+		fmt.Fprintf(p.Stderr, "fold: warning: %s, even if it has ended; to keep TTLs, see fold restore-bucket --help\n",
+			counted(r.withTTL, "row loses its TTL", "rows lose their TTL"))
 	}
 	if r.Selected > 0 && !f.dryRun {
 		if err := p.confirm(ctx, &f.changeFlags, r.text("This writes", r.Selected), x.prog); err != nil {

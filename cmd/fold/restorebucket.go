@@ -60,8 +60,8 @@ func (p *program) restoreBucketVerb() *cobra.Command {
 	f := &restoreFlags{}
 	c := p.verb(use, "Make a bucket's rows equal to those of a fold or an artifact",
 		`Give the bucket the rows of a running fold, a stopped store or an artifact, and delete the other keys of that store's
-tables and scope. Use it after the bucket was restored from an older backup, and before fold adopt-log. The command
-shows the difference and asks, and it can be repeated.
+tables and scope. Use it after the bucket was restored from an older backup or re-created, and before fold adopt-log.
+It also writes back the evicted rows that a node keeps. It shows the difference and asks, and it can be repeated.
 
 A key that was written later than the store's copy, as after the restore, is left alone and named. The exit code is
 then 1, unless --keep-later accepts those writes or --overwrite undoes them. A later delete can't be seen once
@@ -77,6 +77,8 @@ Values keep their content type, and the bucket's max age restarts for each writt
     the rejected value.
   - If the store has no accepted value, or may have missed it, the bucket's value stays and the exit code is 1.
     --overwrite deletes it.
+  - A key to delete is purged if the node's journal still has its purge. An artifact has no journal, so after a
+    restore from one, purge revoked keys again.
   - A session's row is left to the session, even with --overwrite. But one from the backup is deleted if the store
     has since deleted or replaced it.
   - If its table drops expired rows, a key with a TTL gets the remaining TTL, or counts as deleted if none remains.
@@ -116,6 +118,9 @@ func (p *program) restoreBucket(ctx context.Context, f *restoreFlags, path strin
 		return err
 	}
 	x.prog.step("comparing")
+	if err := c.FindPurges(ctx); err != nil && ctx.Err() == nil {
+		fmt.Fprintf(p.Stderr, "fold: warning: can't read the journal, so purged keys get a plain delete: %v\n", err)
+	}
 	r := &restoreResult{Source: path, Cursor: cursorOf(x.store.Cursor()), Bucket: x.bucket.Name(), DryRun: f.dryRun, Tables: c.Tables(), Scope: x.scope.String()}
 	if err := c.Each(ctx, r.note); err != nil {
 		return err

@@ -30,7 +30,8 @@ func (e *notCovered) Hint() string         { return e.hint }
 
 // ErrNone is the error for a store without a journal.
 var ErrNone error = &notCovered{"the store has no journal, or was last changed without one",
-	"use the store of another node, or fold put-back with an artifact; a node keeps a journal from the end of its first load"}
+	"use the store of another node, or an earlier artifact as fold restore-bucket --help describes; " +
+		"a node keeps a journal from the end of its first load"}
 
 // Query selects the keys of a History.
 type Query struct {

@@ -64,6 +64,9 @@ func (p *Plan) Err() error {
 	return e
 }
 
+const othersFromBackup = "for the other rows, run `fold restore-bucket BACKUP --keep-later` " +
+	"with an earlier artifact or store in place of BACKUP"
+
 // addUnknownRows adds the reasons why a purge may have removed more than the plan has.
 func (p *Plan) addUnknownRows(e *incomplete) {
 	const (
@@ -72,7 +75,7 @@ func (p *Plan) addUnknownRows(e *incomplete) {
 	)
 	h := p.h
 	if h.query.Since.Before(h.forgotten) {
-		e.add("fold put-back writes the other rows from a backup or an artifact",
+		e.add(othersFromBackup,
 			"the journal no longer has the rows that were removed up to %s", Stamp(h.forgotten.UnixNano))
 	}
 	for _, g := range h.gaps {

@@ -66,7 +66,8 @@ func (h *History) Plan(ctx context.Context, b kv.Bucket, s Selection) (*Plan, er
 	}
 	if s.Purged && len(p.Steps)+p.Same == 0 {
 		return nil, &notCovered{"it has no row that was purged after that point",
-			"try an earlier point or another node; on a bucket that evicts by size, a node keeps purged rows, and fold put-back writes them"}
+			"try an earlier point or another node; on a bucket that evicts by size, a node keeps purged rows, " +
+				"and `fold restore-bucket DIR --keep-later` writes them"}
 	}
 	if s.By != "" && len(p.Steps)+p.Same == 0 {
 		return nil, &notCovered{fmt.Sprintf("it has no change in that range whose author contains %q", s.By),
@@ -95,7 +96,7 @@ func (p *Plan) checkPoint() error {
 	}
 	if to.Before(h.forgotten) { // such removals share one revision, so the journal can begin among them
 		return &notCovered{"it no longer has the rows that were removed up to " + Stamp(h.forgotten.UnixNano),
-			"--purged restores the rows that it has, and fold put-back the others from a backup or an artifact"}
+			"--purged restores the rows that it has; " + othersFromBackup}
 	}
 	for _, g := range h.gaps {
 		if g.Hides(to, int64(slack)) {

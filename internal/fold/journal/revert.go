@@ -59,7 +59,7 @@ func agesOut(v *Value, log kv.LogInfo) time.Time {
 func (h *History) checkLog(log kv.LogInfo) error {
 	if h.Log != 0 && h.Log != log.Created.UnixNano() || log.Last < h.Head.Revision {
 		return &notCovered{fmt.Sprintf("bucket %q was re-created or rewound, or is not the store's", log.Bucket),
-			"check the server; fold put-back writes the rows that a bucket has lost"}
+			"check the server; `fold restore-bucket DIR --keep-later` writes the rows that a bucket has lost"}
 	}
 	return nil
 }

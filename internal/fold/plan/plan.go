@@ -110,6 +110,8 @@ type Change struct {
 	Row int
 	Old Stored
 	New Value
+	// Purge makes a Delete remove the key's history too.
+	Purge bool
 	// Write sets State and Revision. A Done delete has no revision if the row has expired meanwhile.
 	State    State
 	Revision uint64

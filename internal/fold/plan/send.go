@@ -116,7 +116,7 @@ func (w *writer) sendOne(ctx context.Context, op kv.BatchOp) bulk.Answer {
 func (w *writer) publish(ctx context.Context, op kv.BatchOp) (v kv.Version, err error) {
 	err = w.Fenced(ctx, func(ctx context.Context, fence uint64) (err error) {
 		if op.Kind == kv.BatchDelete {
-			v, err = w.bucket.Delete(ctx, op.Key, kv.DeleteOptions{At: op.At, Fence: fence})
+			v, err = w.bucket.Delete(ctx, op.Key, kv.DeleteOptions{At: op.At, Purge: op.Purge, Fence: fence})
 			return err
 		}
 		op.Put.Fence = fence
@@ -136,7 +136,7 @@ func opsOf(part []*Change) []kv.BatchOp {
 
 // Op returns the change as a conditional write.
 func (c *Change) Op() kv.BatchOp {
-	op := kv.BatchOp{Kind: kv.BatchDelete, Key: c.Key, At: kv.Revision(c.Old.Revision)}
+	op := kv.BatchOp{Kind: kv.BatchDelete, Key: c.Key, At: kv.Revision(c.Old.Revision), Purge: c.Purge}
 	if c.Kind != Delete {
 		op.Kind, op.Value, op.Put = kv.BatchUpdate, c.New.Bytes, kv.PutOptions{TTL: max(c.New.TTL, 0), ContentType: c.New.ContentType}
 	}

@@ -48,6 +48,7 @@ type message struct {
 	digest        [sha256.Size]byte
 	op            kv.Op
 	owned, stored bool
+	purged        bool // the store has seen a purge of this value
 }
 
 func digestOf(value []byte, contentType string) [sha256.Size]byte {
@@ -185,6 +186,7 @@ func (c *Comparison) EachChange(ctx context.Context, f func(plan.Change) error) 
 			change.Kind, change.New = plan.Update, s.value
 		case Delete:
 			change.Kind = plan.Delete
+			change.Purge = s.last.purged
 		default:
 			return nil
 		}

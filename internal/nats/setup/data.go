@@ -16,6 +16,9 @@ import (
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
+const replaceBucket = "create a new bucket and fill it from a node's store; " +
+	"see fold restore-bucket --help, or fold put-back --help for a bucket of another name"
+
 // wantedFindings compares the data bucket with the settings that were asked for.
 func (b *Bucket) wantedFindings(info *jetstream.StreamInfo, want Wanted) (all []Finding) {
 	have, to := &info.Config, want.Settings.over(info.Config)
@@ -24,7 +27,7 @@ func (b *Bucket) wantedFindings(info *jetstream.StreamInfo, want Wanted) (all []
 		f := b.finding(Problem, name, "run: "+b.fixCommand(s.flag(to)), "has %s, not %s", s.flag(have), s.flag(to))
 		switch {
 		case name == "storage", name == "allow_msg_ttl" && have.AllowMsgTTL:
-			f.Hint = "no server can change that; leave the flag out, or create another bucket and fill it from a node's store; see fold put-back --help"
+			f.Hint = "no server can change that; leave the flag out, or " + replaceBucket
 		case name == "max_bytes" && to.MaxBytes > 0 && to.MaxBytes < int64(info.State.Bytes):
 			f.Hint = fmt.Sprintf("the server would delete rows to fit that; give more than the %s that the bucket holds", size(info.State.Bytes))
 		case name == "num_replicas" && to.Replicas > 1 && !jsapi.Clustered(info):
@@ -147,7 +150,7 @@ func (b *Bucket) limitFindings(info *jetstream.StreamInfo) (all []Finding) {
 			"refuses to update or delete a key whose history is full"))
 	}
 	if c.Retention != jetstream.LimitsPolicy {
-		all = append(all, b.finding(Problem, "retention", "create another bucket, and fill it from a node's store; see fold put-back --help",
+		all = append(all, b.finding(Problem, "retention", replaceBucket,
 			"has the retention %v, which removes values once they are read", c.Retention))
 	}
 	return all

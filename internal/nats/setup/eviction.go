@@ -7,7 +7,7 @@ import "github.com/nats-io/nats.go/jetstream"
 
 const (
 	onlyOnNodes = "the bucket may have evicted rows that only its nodes keep, and new nodes will lack them"
-	putBack     = "`fold put-back DIR` with the directory of a node that has them"
+	writeBack   = "`fold restore-bucket DIR --keep-later` with the directory of a node that has them"
 
 	afterRaisedAge = "if nodes use artifacts, export again once the max age is raised, since an older artifact may " +
 		"lack evicted writes and still be accepted; use `fold export DIR --publish URL --key KEY`"
@@ -46,7 +46,7 @@ func (b *Bucket) beforeEvictionEnds(c *config, flag string) string {
 	if c.Mirror != nil {
 		return onlyOnNodes + "; if the origin has them, " + b.copyAgain(c) + "; otherwise, run: " + confirm
 	}
-	return onlyOnNodes + "; to keep them, first use " + putBack + ", and repeat that right after the change; " +
+	return onlyOnNodes + "; to keep them, first use " + writeBack + ", and repeat that right after the change; " +
 		"to make the change, run: " + confirm
 }
 
@@ -54,7 +54,7 @@ func (b *Bucket) beforeEvictionEnds(c *config, flag string) string {
 func evictionAdvice(name string, info *jetstream.StreamInfo, to *config) string {
 	switch {
 	case hidesEvictions(name, info, to):
-		return onlyOnNodes + "; to keep them, now use " + putBack
+		return onlyOnNodes + "; to keep them, now use " + writeBack
 	case name == "max_age" && to.MaxAge > 0 && tighter(info.Config.MaxAge, to.MaxAge):
 		return afterRaisedAge
 	case name == "allow_msg_ttl":

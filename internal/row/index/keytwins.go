@@ -67,10 +67,6 @@ func (x *Table) entryOfKey(ix *index, key string) (entry []byte, unknown []*sche
 		}
 		entry = append(shortToken(entry, n), 0)
 	}
-	if ix.order != nil {
-		unknown = append(unknown, ix.OrderBy)
-		entry = append(entry, 0)
-	}
 
 	rest := []byte(key[len(x.prefix):])
 	store.Ordered(rest)

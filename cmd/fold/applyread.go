@@ -31,6 +31,8 @@ type applyInput struct {
 	dryRun    bool
 	// warnings are about rows that are valid, but probably not meant.
 	warnings []string
+	// omitted holds the key fields that have a warning because a row lacks them.
+	omitted map[*schema.Var]bool
 
 	schema  *tables.Schema
 	reader  rowtext.Reader
@@ -54,6 +56,7 @@ type applyInput struct {
 func newApplyInput(s *tables.Schema) *applyInput {
 	in := &applyInput{schema: s, tables: map[*schema.Table]*tables.Table{}, unwritable: map[int]error{}, kept: map[int]*keptRow{}}
 	in.asText = map[int]bool{}
+	in.omitted = map[*schema.Var]bool{}
 	in.request = plan.Request{RefuseTwins: true, Validate: in.validateStored}
 	in.reader = rowtext.Reader{Types: s.Types, RefuseStatus: true, Find: func(name string) (rowtext.Table, error) {
 		t, err := in.use(name)
@@ -260,6 +263,13 @@ func (in *applyInput) add(r rowtext.Row) {
 	in.request.Rows = append(in.request.Rows, row)
 	if r.Message != nil && !r.Delete && in.tables[r.Table].HasWholeMappedRange(r.Message) {
 		in.warnings = append(in.warnings, mappedRangeWarning(row.Source))
+	}
+
+	for _, v := range r.Omitted {
+		if !r.InUndoFile && !in.omitted[v] {
+			in.omitted[v] = true
+			in.warnings = append(in.warnings, row.Source+": "+omittedKeyWarning(v.Name)+", here and in any later row")
+		}
 	}
 }
 

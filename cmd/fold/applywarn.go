@@ -76,6 +76,11 @@ func (p *program) warnOfKeptTTL(keys ...string) {
 	}
 }
 
+// omittedKeyWarning returns the warning for a row that lacks a key field.
+func omittedKeyWarning(field string) string {
+	return field + " is missing, so that part of the key is empty or zero; give its value"
+}
+
 // mappedRangeWarning returns the warning for a row that has the range ::ffff:0:0/96.
 func mappedRangeWarning(row string) string {
 	return row + ": " + pattern.MappedRangeWarning + "; " + pattern.MappedRangeHint

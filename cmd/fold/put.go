@@ -61,6 +61,9 @@ func (w *putCommand) put(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
+	for _, v := range row.Omitted {
+		w.printWarning(omittedKeyWarning(v.Name))
+	}
 	conditional := w.conditional() || row.Keeps // a secret that is replaced meanwhile must not come back
 	w.needsRow = w.create || row.Keeps
 	defer w.warnOfWrittenTTL()

@@ -169,7 +169,9 @@ func (r *Reader) message(n *node, m protoreflect.Message) {
 			m.Set(fd, v)
 		}
 	case "Timestamp":
-		r.viaJSON(n, m, "a time such as 2030-01-31T12:00:00Z")
+		standard := *n
+		standard.text = cli.RFC3339(n.text)
+		r.viaJSON(&standard, m, "a time such as 2030-01-31T12:00:00Z, with a time zone")
 	case "Duration":
 		r.viaJSON(inSeconds(n), m, "a duration such as 1.5s or 2h30m")
 	case "FieldMask":

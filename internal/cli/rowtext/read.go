@@ -337,6 +337,8 @@ func (r *Reader) rowFields(n *node, fields []node, m protoreflect.Message, row *
 		case hasMessage && !v.KeyOnly():
 			if missing && mustBeGiven(v) {
 				r.failAt(n.line, v.Name, "missing; it is part of the key")
+			} else if missing && v.Field().Kind() != protoreflect.BoolKind {
+				row.Omitted = append(row.Omitted, v)
 			}
 			continue
 		case missing && row.Key == "":

@@ -79,6 +79,8 @@ type Row struct {
 	kept  *kept
 	// PlaceholderAsText is true if a field that is no secret was read with the placeholder as its value.
 	PlaceholderAsText bool
+	// Omitted has the key fields that the row was read without, apart from booleans. They have their zero values.
+	Omitted []*schema.Var
 }
 
 // Table is a table with the type of its rows.

@@ -121,7 +121,7 @@ func parseVar(v *schema.Var, text string) (any, error) {
 		id, err := keyenc.ParseUUID(strings.ToLower(text))
 		return expect("a UUID of 36 characters", id, err)
 	case keyenc.KindTimestamp:
-		at, err := time.Parse(time.RFC3339Nano, text)
+		at, err := time.Parse(time.RFC3339Nano, cli.RFC3339(text))
 		return expect("a time such as 2026-01-31T12:00:00Z", runtime.TimeOf(at), err)
 	case keyenc.KindDuration:
 		span, err := parseSpan(text)

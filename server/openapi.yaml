@@ -410,7 +410,7 @@ components:
         bytes: {type: integer}
         unavailable:
           type: boolean
-          description: Set in a listing if the stream has no leader in JetStream. All fields but addr may then be zero or out of date.
+          description: Set in a listing if the stream has no leader in JetStream. All fields but addr may then be zero or out of date. If no server has answered for the stream, created is the time of the listing.
     Description:
       allOf:
         - {$ref: "#/components/schemas/Stream"}

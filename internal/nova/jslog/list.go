@@ -57,7 +57,7 @@ func (c *Client) List(ctx context.Context, namespace string) ([]Description, err
 	return all, nil
 }
 
-// listed is a stream in a listing. If it is unavailable, its info may have only the name.
+// listed is a stream in a listing. If it is unavailable, its info may be that of nameOnly.
 type listed struct {
 	info        *jetstream.StreamInfo
 	unavailable bool
@@ -68,9 +68,11 @@ func listedOf(info *jetstream.StreamInfo) listed {
 	return listed{info: info, unavailable: info.Cluster != nil && info.Cluster.Leader == ""}
 }
 
-// nameOnly returns the entry of a stream for which no server has answered.
+// nameOnly returns the entry of a stream for which no server has answered. Its creation time is the latest
+// possible, so that a client that removes old streams leaves it alone.
 func nameOnly(name string) listed {
-	return listed{info: &jetstream.StreamInfo{Config: jetstream.StreamConfig{Name: name}}, unavailable: true}
+	info := &jetstream.StreamInfo{Config: jetstream.StreamConfig{Name: name}, Created: time.Now().UTC()}
+	return listed{info: info, unavailable: true}
 }
 
 // list returns each stream that overlaps subject once, sorted by name.

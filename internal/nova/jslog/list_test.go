@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
@@ -49,9 +50,10 @@ func TestPagesHaveEachStreamOnceBesideChanges(t *testing.T) {
 
 func TestListMarksStreamsWithoutALeader(t *testing.T) {
 	const (
-		led      = `{"config":{"name":"NOVA=n=led"},"cluster":{"name":"hub","leader":"s1"}}`
-		follower = `{"config":{"name":"NOVA=n=follower"},"cluster":{"name":"hub"}}`
-		down     = `{"config":{"name":"NOVA=n=down"},"cluster":{"name":"hub"}}`
+		created  = `"created":"1999-01-01T00:00:00Z",`
+		led      = `{` + created + `"config":{"name":"NOVA=n=led"},"cluster":{"name":"hub","leader":"s1"}}`
+		follower = `{` + created + `"config":{"name":"NOVA=n=follower"},"cluster":{"name":"hub"}}`
+		down     = `{` + created + `"config":{"name":"NOVA=n=down"},"cluster":{"name":"hub"}}`
 	)
 	replies := map[string]string{
 		"LIST": `{"total":4,"missing":["NOVA=n=down","NOVA=n=silent"],"streams":[` +
@@ -76,8 +78,17 @@ func TestListMarksStreamsWithoutALeader(t *testing.T) {
 				c := NewClient(nc, testkit.Value(jetstream.NewWithAPIPrefix(nc, "hub")), 0)
 
 				var got []string
+				began := time.Now()
 				for _, d := range testkit.Value(c.List(testkit.Context(t), "")) {
 					got = append(got, fmt.Sprint(d.Addr.Stream, " ", d.Unavailable))
+
+					answered := d.Addr.Stream != "silent" && (d.Addr.Stream != "down" || name == "pages")
+					switch {
+					case answered && d.Created.Year() != 1999:
+						t.Errorf("%s was created at %v, want the server's answer of 1999", d.Addr, d.Created)
+					case !answered && (d.Created.Before(began) || d.Created.After(time.Now())):
+						t.Errorf("%s was created at %v, want the time of the listing, %v", d.Addr, d.Created, began)
+					}
 				}
 				want := []string{"down true", "follower true", "led false", "silent true"}
 				if !slices.Equal(got, want) {

@@ -1748,7 +1748,8 @@ type Stream struct {
 	// The size of the stream in JetStream.
 	Bytes uint64 `protobuf:"varint,6,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	// Set in a listing if the stream has no leader in JetStream, as during an
-	// election. All fields but addr may then be unset or out of date.
+	// election. All fields but addr may then be unset or out of date. If no
+	// server has answered for the stream, created is the time of the listing.
 	Unavailable   bool `protobuf:"varint,7,opt,name=unavailable,proto3" json:"unavailable,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

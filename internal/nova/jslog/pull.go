@@ -22,8 +22,14 @@ const (
 	aheadMessages = 4096
 	// aheadStatuses is further room for status messages. What does not fit is dropped, which the count of deliveries shows.
 	aheadStatuses = 64
-	// minPullBytes keeps the end of a quota from taking many requests, since the server also counts headers.
+
+	// minPullBytes and maxPullBytes bound the size of a request. It starts at the reader's estimate, and is multiplied
+	// by pullGrowth for each further request, so the third has the full size.
 	minPullBytes = 64 << 10
+	maxPullBytes = aheadBytes / 2
+	pullGrowth   = 8
+	// deliveryOverhead allows for the subjects and headers of a frame, which the server counts as well.
+	deliveryOverhead = 512
 
 	requestExpires = 30 * time.Second
 	heartbeat      = 2 * time.Second
@@ -74,15 +80,24 @@ type inflow struct {
 	acks  jsapi.AckParser
 	bytes int // of the payloads in the queue
 
-	// Requests pause once the total bytes of all payloads reach the quota.
+	// Requests pause once the total number of frames reaches the quota.
 	total, quota int64
+	awaited      int64              // the total that the reader last waited for
+	pullBytes    int                // the size of the next request
+	after        func([]byte) int64 // see Estimate.After
+	newest       []byte             // the last payload, if after is set
 }
 
-func (l *Log) newInflow(consumer string, maxRequestBytes int, quota int64) (_ *inflow, err error) {
+func (l *Log) newInflow(consumer string, maxRequestBytes int, e Estimate) (_ *inflow, err error) {
 	c := pullbudget.Config{Subject: l.api("CONSUMER.MSG.NEXT", consumer), Inbox: l.nc.NewInbox(), Expires: requestExpires, Heartbeat: heartbeat}
 	c.MaxRequestBytes = maxRequestBytes
 	f := &inflow{consumer: consumer, puller: pullbudget.New(l.nc, c), in: make(chan *nats.Msg, aheadMessages+aheadStatuses)}
-	f.quota = quota
+
+	f.quota = e.Frames
+	f.after = e.After
+	size := e.Bytes + min(e.Frames, aheadMessages)*deliveryOverhead
+	f.pullBytes = int(min(max(size, minPullBytes), maxPullBytes))
+
 	f.allowed, f.unwatch = natsperm.Watch(context.Background(), l.nc, c.Subject, c.Inbox+".*")
 	if f.sub, err = l.nc.Subscribe(c.Inbox+".*", f.arrived); err != nil {
 		f.close()
@@ -101,14 +116,36 @@ func (f *inflow) arrived(m *nats.Msg) {
 	case status == "":
 		d, _ := f.acks.Parse(m.Reply) // the reader reports a bad one
 		f.puller.Delivered(m, d.Pending)
-	case f.puller.Status(m), status == jsapi.StatusHeartbeat && len(f.in) > 0:
+		f.count(m.Data)
+	case f.puller.Status(m):
+		f.pullBytes = min(pullGrowth*f.pullBytes, maxPullBytes)
+		f.reviseQuota()
+		return
+	case status == jsapi.StatusHeartbeat && len(f.in) > 0:
 		return
 	}
 	select {
 	case f.in <- m:
 		f.bytes += len(m.Data)
-		f.total += int64(len(m.Data))
 	default:
+	}
+}
+
+// count notes the arrival of a frame.
+func (f *inflow) count(payload []byte) {
+	f.total++
+	if f.after != nil {
+		f.newest = payload
+	}
+	if f.total == f.quota {
+		f.reviseQuota()
+	}
+}
+
+// reviseQuota renews the estimate at the end of a request. The quota always covers a frame that the reader waits for.
+func (f *inflow) reviseQuota() {
+	if f.newest != nil {
+		f.quota = max(f.total+f.after(f.newest), f.awaited)
 	}
 }
 
@@ -120,22 +157,26 @@ func (f *inflow) took(bytes int) {
 	f.pullLocked()
 }
 
-// extend doubles the quota if the reader has used it up.
+// extend notes that the reader is about to wait, and doubles the quota if it is used up.
 func (f *inflow) extend() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
-	if f.total >= f.quota && f.bytes == 0 {
+	if f.bytes > 0 {
+		return
+	}
+
+	f.awaited = f.total + 1
+	if f.total >= f.quota {
 		f.quota = 2 * f.total
 		f.pullLocked()
 	}
 }
 
 func (f *inflow) pullLocked() {
-	bytes := int(min(f.quota-f.total, aheadBytes/2))
-	if bytes > 0 && len(f.in) <= aheadMessages/2 && f.bytes <= aheadBytes/2 {
-		bytes = max(bytes, minPullBytes)
-		_ = f.puller.Pull(aheadMessages/2, bytes) // fails only with the connection, which the reader watches
+	frames := int(min(f.quota-f.total, aheadMessages/2))
+	if frames > 0 && len(f.in) <= aheadMessages/2 && f.bytes <= aheadBytes/2 {
+		_ = f.puller.Pull(frames, f.pullBytes) // fails only with the connection, which the reader watches
 	}
 }
 

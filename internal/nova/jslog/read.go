@@ -25,7 +25,7 @@ type Frames struct {
 	next uint64 // lowest possible log sequence of the next frame
 	last Mark   // of the frame that the reader's position rests on; zero for none
 
-	expected int64 // see FramesFor
+	expected Estimate // see FramesFor
 
 	status   chan nats.Status
 	quiet    *time.Timer
@@ -49,13 +49,23 @@ var errNoHeartbeat = errors.New("missed consumer heartbeats")
 
 // Frames returns an iterator that starts at a log sequence. The caller must close it.
 func (l *Log) Frames(ctx context.Context, seq uint64) (*Frames, error) {
-	return l.FramesFor(ctx, seq, math.MaxInt64)
+	return l.FramesFor(ctx, seq, Estimate{Frames: math.MaxInt64, Bytes: maxPullBytes})
 }
 
-// FramesFor is Frames for a caller that expects to need only so many bytes of payload, a positive number. The iterator
-// reads beyond them only when Next runs out of frames.
-func (l *Log) FramesFor(ctx context.Context, seq uint64, bytes int64) (*Frames, error) {
-	f := &Frames{l: l, next: max(seq, 1), expected: bytes, quiet: time.NewTimer(time.Hour)}
+// Estimate says how much of a log a reader expects to need.
+type Estimate struct {
+	Frames int64 // positive
+	Bytes  int64 // of their payloads
+
+	// After, if set, returns the number of frames that are expected after the one with this payload. It is called on
+	// another goroutine.
+	After func(payload []byte) int64
+}
+
+// FramesFor is Frames for a caller that needs only a part of the log. The iterator reads beyond the estimate only when
+// Next runs out of frames.
+func (l *Log) FramesFor(ctx context.Context, seq uint64, e Estimate) (*Frames, error) {
+	f := &Frames{l: l, next: max(seq, 1), expected: e, quiet: time.NewTimer(time.Hour)}
 	f.status = l.nc.StatusChanged(nats.CONNECTED, nats.CLOSED)
 	if err := f.begin(ctx); err != nil {
 		f.Close()

@@ -233,3 +233,26 @@ func TestFramesEndWithTheirContext(t *testing.T) {
 		t.Fatal(err)
 	}
 }
+
+func TestFramesGoOnBeyondTheirEstimate(t *testing.T) {
+	natstest.Virtual(t, func(t *testing.T) {
+		r := newReadable(t)
+		seq := testkit.Value(r.log.LastSeq(r.ctx))
+		for i := range 20 {
+			// The second frame ends the first request early, while the reader may be waiting for it.
+			testkit.Value(r.js.Publish(r.ctx, r.log.record, make([]byte, 1+i%2*2*minPullBytes)))
+		}
+
+		none := func([]byte) int64 { return 0 }
+		f := testkit.Value(r.log.FramesFor(r.ctx, seq+1, Estimate{Frames: 3, After: none}))
+		defer f.Close()
+
+		ctx, cancel := context.WithTimeout(r.ctx, maxQuiet/2) // before a silent consumer is replaced
+		defer cancel()
+		for want := seq + 1; want <= seq+20; want++ {
+			if got, err := f.Next(ctx); err != nil || got.Seq != want {
+				t.Fatalf("got frame %d and %v, want frame %d", got.Seq, err, want)
+			}
+		}
+	})
+}

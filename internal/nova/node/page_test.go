@@ -54,9 +54,54 @@ func TestPagesDownloadLittle(t *testing.T) {
 			}
 
 			testkit.Must(t, nc.Flush())
-			if took := nc.Stats().InBytes - before; took > c.maxBytes {
+			took := nc.Stats().InBytes - before
+			t.Logf("the page took %d bytes", took)
+			if took > c.maxBytes {
 				t.Errorf("the page took %d bytes, want at most %d", took, c.maxBytes)
 			}
+		})
+	}
+}
+
+func TestPagesTakeFewRequests(t *testing.T) {
+	type batch struct{ records, size int }
+	events := slices.Repeat([]batch{{1, 40}}, 900)
+	documents := slices.Repeat([]batch{{1, 50}, {1, 50}, {1, 50}, {1, 400_000}}, 8)
+
+	for name, c := range map[string]struct {
+		appends  []batch
+		maxPulls int
+	}{
+		"single events":        {events, 1},
+		"mixed sizes":          {documents, 3},
+		"events after a batch": {append([]batch{{100, 40}}, events...), 3},
+		"mixed batches":        {slices.Repeat([]batch{{20, 40}, {1, 40}, {3, 40}, {1, 40}}, 40), 3},
+	} {
+		t.Run(name, func(t *testing.T) {
+			natstest.Virtual(t, func(t *testing.T) {
+				ctx := testkit.Context(t)
+				n, nc := testNode(t, natstest.New(t))
+				testkit.Must(t, n.Create(ctx, addr, jslog.Config{Memory: true}))
+				s := stream(t, n)
+
+				var want uint64
+				for _, b := range c.appends {
+					records := slices.Repeat([]nova.Record{{Body: make([]byte, b.size)}}, b.records)
+					testkit.Value(s.Append(ctx, Append{Records: records}))
+					want += uint64(b.records)
+				}
+
+				pulls := testkit.Value(nc.SubscribeSync("$JS.API.CONSUMER.MSG.NEXT.>"))
+				next, err := s.Read(ctx, Start{}, 1000, false, Each(func(Records) error { return nil }))
+				if err != nil || next.SeqNum != want {
+					t.Fatalf("the page ends at %d with %v, want %d and nil", next.SeqNum, err, want)
+				}
+
+				testkit.Must(t, nc.Flush())
+				if got, _, _ := pulls.Pending(); got == 0 || got > c.maxPulls {
+					t.Errorf("the page took %d pull requests, want 1 to %d", got, c.maxPulls)
+				}
+			})
 		})
 	}
 }

@@ -15,8 +15,8 @@ const (
 
 // page says how a read gets its frames. The zero value is for a read that is not a page.
 type page struct {
-	frames []jslog.Stored // all of them, if they are few
-	bytes  int64          // otherwise an estimate of their size, or 0
+	frames   []jslog.Stored // all of them, if they are few
+	estimate jslog.Estimate // otherwise their number and size, if known
 }
 
 // planPage fetches the frames of a read that ends within a few of them, and otherwise estimates their size. It leaves
@@ -44,7 +44,12 @@ func (r *run) planPage(ctx context.Context, l Log, at place) (page, error) {
 		tooFar := records > 0 && stop-end > gets*records
 		if gets == 0 || tooFar {
 			perRecord := uint64(len(stored.Payload))/max(records, 1) + 1
-			return page{bytes: int64(size + (stop-end)*perRecord)}, nil
+			after := func(payload []byte) int64 { return framesUntil(stop, payload) }
+			return page{estimate: jslog.Estimate{
+				Frames: int64(len(frames)) + after(stored.Payload),
+				Bytes:  int64(size + (stop-end)*perRecord),
+				After:  after,
+			}}, nil
 		}
 
 		var err error
@@ -61,10 +66,21 @@ func (r *run) planPage(ctx context.Context, l Log, at place) (page, error) {
 	return page{frames: frames}, nil
 }
 
+// framesUntil returns how many more frames like this one it takes to reach the record number stop.
+func framesUntil(stop uint64, payload []byte) int64 {
+	first, end := extent(jslog.Stored{Payload: payload})
+	if end >= stop {
+		return 0
+	}
+
+	records := max(end-first, 1)
+	return int64((stop - end + records - 1) / records)
+}
+
 // consume returns an iterator from a log sequence, which reads ahead as far as the page is expected to need.
 func (p page) consume(ctx context.Context, l Log, seq uint64) (*jslog.Frames, error) {
-	if p.bytes == 0 {
+	if p.estimate.Frames == 0 {
 		return l.Frames(ctx, seq)
 	}
-	return l.FramesFor(ctx, seq, p.bytes)
+	return l.FramesFor(ctx, seq, p.estimate)
 }

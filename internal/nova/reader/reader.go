@@ -68,7 +68,7 @@ type Log interface {
 	Last(ctx context.Context) (jslog.Stored, error)
 	From(ctx context.Context, seq uint64) (jslog.Stored, error)
 	Frames(ctx context.Context, seq uint64) (*jslog.Frames, error)
-	FramesFor(ctx context.Context, seq uint64, bytes int64) (*jslog.Frames, error)
+	FramesFor(ctx context.Context, seq uint64, e jslog.Estimate) (*jslog.Frames, error)
 	CheckEmptied(ctx context.Context) error
 }
 

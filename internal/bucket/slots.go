@@ -66,6 +66,22 @@ func (q *Slots) Reserve() (release func()) {
 // write returns.
 func (q *Slots) For(trips int) *Slot { return &Slot{q: q, trips: trips} }
 
+// enqueue puts a new write at the back of the queue, and a retry half a round of writes from the front.
+//
+// On a long link writes leave in bursts, and the first of each burst collide with what other clients have written
+// since the last. Their retries return as a later burst begins, so at the very front they would collide again.
+func (q *Slots) enqueue(s *Slot) *list.Element {
+	if !s.wasHeld || q.waiting.Len() <= q.limit/2 {
+		return q.waiting.PushBack(s)
+	}
+
+	next := q.waiting.Front()
+	for range q.limit / 2 {
+		next = next.Next()
+	}
+	return q.waiting.InsertBefore(s, next)
+}
+
 // dispatch gives the free slots to waiting writes, and turns away those that can't finish.
 func (q *Slots) dispatch() {
 	for q.hasRoom() && q.waiting.Len() > 0 {
@@ -108,7 +124,7 @@ type Slot struct {
 	tooLate       bool
 }
 
-// Acquire waits for the slot, unless it is held. A write that has held it before goes ahead of new ones.
+// Acquire waits for the slot, unless it is held. A write that has held it before waits near the front of the queue.
 //
 // If a write has had to wait or tries again, and its deadline is too near, the error matches context.DeadlineExceeded.
 func (s *Slot) Acquire(ctx context.Context) error {
@@ -141,10 +157,7 @@ func (s *Slot) wait(ctx context.Context) {
 	q := s.q
 	s.queued = time.Now()
 	s.decided = make(chan struct{})
-	place := q.waiting.PushBack(s)
-	if s.wasHeld {
-		q.waiting.MoveToFront(place)
-	}
+	place := q.enqueue(s)
 
 	q.mu.Unlock()
 	select {

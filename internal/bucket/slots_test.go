@@ -108,3 +108,43 @@ func TestTurnsKeepTheirRateWhenCallersCancel(t *testing.T) {
 		}
 	})
 }
+
+func TestARetryWaitsForHalfARound(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const limit, backlog = 8, 100
+		var q Slots
+		q.SetLimit(limit)
+
+		served := make(chan *Slot, backlog+2)
+		acquire := func(s *Slot) {
+			go func() {
+				if s.Acquire(t.Context()) == nil {
+					served <- s
+				}
+			}()
+			synctest.Wait()
+		}
+
+		for range limit - 1 { // so that writes are served one by one
+			defer q.Reserve()()
+		}
+		for range backlog {
+			acquire(q.For(1))
+		}
+
+		retry := <-served
+		retry.Release()
+		holder := <-served
+		acquire(retry)
+		holder.Release()
+
+		ahead := 0
+		for s := <-served; s != retry; s = <-served {
+			ahead++
+			s.Release()
+		}
+		if ahead != limit/2 {
+			t.Errorf("%d waiting writes went ahead of the retry, want %d", ahead, limit/2)
+		}
+	})
+}

@@ -62,8 +62,8 @@ type Estimate struct {
 	After func(payload []byte) int64
 }
 
-// FramesFor is Frames for a caller that needs only a part of the log. The iterator reads beyond the estimate only when
-// Next runs out of frames.
+// FramesFor returns an iterator like that of Frames, which reads beyond the estimate only when its Next method
+// runs out of frames.
 func (l *Log) FramesFor(ctx context.Context, seq uint64, e Estimate) (*Frames, error) {
 	f := &Frames{l: l, next: max(seq, 1), expected: e, quiet: time.NewTimer(time.Hour)}
 	f.status = l.nc.StatusChanged(nats.CONNECTED, nats.CLOSED)

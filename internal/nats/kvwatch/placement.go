@@ -25,6 +25,9 @@ import (
 // A replica that recovers from a crash has revision 7 again, until it has replayed the purge. Meanwhile it serves
 // consumers, and reports that it is current. So a read that includes a revision up to 8 needs the stream leader.
 // A cluster places each consumer on a random replica, so the watch creates consumers until one is on the leader.
+//
+// To load a bucket with history, the server first lists the last revision of each key, also for a consumer that is then
+// deleted. Where that list is long, the watch creates one consumer at a time, and so none after the one that it keeps.
 
 const (
 	// quickRounds is how many rounds of consumers are created without a pause.
@@ -32,6 +35,8 @@ const (
 	// The pauses before the later ones start at placementPauseFirst, and double up to placementPauseLast.
 	placementPauseFirst = 10 * time.Millisecond
 	placementPauseLast  = time.Second
+	// longList is the number of keys from which a needless list costs a fleet more than another round trip.
+	longList = 20_000
 )
 
 // errMisplaced means that the cluster has placed each new consumer on a follower.
@@ -44,6 +49,10 @@ var errLeaderMoved = errors.New("the stream leader changed while the watch opene
 type placement struct {
 	// rounds is how many rounds of consumers the watch should have time to create.
 	rounds int
+	// listsKeys is true if the server lists the keys in scope for each consumer.
+	listsKeys bool
+	// oneAtATime is set once a consumer has shown that this list is long.
+	oneAtATime bool
 	// deletes has the deletions of the consumers that were not chosen.
 	deletes sync.WaitGroup
 	// needsLeader waits for the bucket's record, if that decides.
@@ -69,7 +78,12 @@ func (src *Source) placementAfter(ctx context.Context, cursor uint64, info *jets
 	})
 	go needsLeader() // overlaps the creation of the first consumer
 
-	return &placement{rounds: quickRounds, needsLeader: needsLeader}
+	p := &placement{rounds: quickRounds, needsLeader: needsLeader}
+	p.listsKeys = cursor == 0 && info.Config.MaxMsgsPerSubject != 1
+	if p.listsKeys { // a round may have only one consumer
+		p.rounds *= info.Config.Replicas
+	}
+	return p
 }
 
 // allows reports whether the watch may read from a consumer.
@@ -77,19 +91,24 @@ func (p *placement) allows(consumer jsclient.ConsumerState, info *jetstream.Stre
 	return consumer.IsOnLeader(info) || !p.needsLeader()
 }
 
-// createConsumer creates consumers until p allows one, and begins to delete the others. Later rounds create several at
-// once, so that the unluckiest node of a fleet needs only a few more round trips.
+// createConsumer creates consumers until p allows one, and begins to delete the others. If they are cheap, later rounds
+// create several at once, so that the unluckiest node of a fleet needs only a few more round trips.
 func (src *Source) createConsumer(
 	ctx context.Context, info *jetstream.StreamInfo, config jsclient.ConsumerConfig, p *placement,
 ) (jsclient.ConsumerState, error) {
 	state, err := src.createSome(ctx, info, config, p, 1)
 
 	for round := 1; errors.Is(err, errMisplaced); round++ {
-		if info, err = src.prepareRound(ctx, info, round); err != nil {
+		if info, err = src.prepareRound(ctx, info, p, round); err != nil {
 			return state, fmt.Errorf("%w after %d attempts: %w", errMisplaced, round, err)
 		}
 
-		state, err = src.createSome(ctx, info, config, p, min(2*round, info.Config.Replicas+1))
+		n := min(2*round, info.Config.Replicas+1)
+		if p.oneAtATime {
+			n = 1
+		}
+
+		state, err = src.createSome(ctx, info, config, p, n)
 		if jsclient.Code(err) == jsclient.CodeConsumerLimit { // misplaced ones may have held the last places
 			p.deletes.Wait()
 			state, err = src.createSome(ctx, info, config, p, 1)
@@ -126,6 +145,7 @@ func (src *Source) createSome(
 		case chosen.Name == "" && p.allows(state, info):
 			chosen = state
 		default:
+			p.oneAtATime = p.listsKeys && state.NumPending >= longList
 			p.deletes.Go(func() { src.deleteConsumer(ctx, state.Name) })
 		}
 	}
@@ -142,11 +162,15 @@ func (src *Source) createSome(
 // prepareRound returns the stream info for the next consumers. After many misses it pauses and reads the info again,
 // since the leader may be gone.
 func (src *Source) prepareRound(
-	ctx context.Context, info *jetstream.StreamInfo, round int,
+	ctx context.Context, info *jetstream.StreamInfo, p *placement, round int,
 ) (*jetstream.StreamInfo, error) {
 	pauses := round - quickRounds
 	if pauses < 0 {
 		return info, ctx.Err()
+	}
+
+	if p.oneAtATime { // many more misses are then mere chance
+		pauses /= max(info.Config.Replicas, 1)
 	}
 
 	pause := backoff.Double(placementPauseFirst, pauses, placementPauseLast)

@@ -3,6 +3,7 @@ package kvwatch
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -33,6 +34,7 @@ type inflow struct {
 	late   bool // the last delivery arrived long after it was written, or predates the watch
 	lagged bool // a revision was skipped next to such a delivery, since the buffers were swapped
 
+	firstPull    firstPull
 	drain        drainState
 	replica      replicaCheck
 	position     jsapi.Position // from the last heartbeat
@@ -153,7 +155,7 @@ func (w *watch) statusLocked(m *nats.Msg) {
 	case code == jsapi.StatusHeartbeat:
 		w.heartbeatLocked(m)
 	case code == jsapi.StatusNoResponders:
-		w.loseConsumerLocked("the consumer is gone", natsperm.NoResponders(w.nextSubject))
+		w.noRespondersLocked(m.Subject)
 	case !w.puller.Status(m): // consumer deleted, leadership change, server shutdown, ...
 		w.loseConsumerLocked(fmt.Sprintf("the server ended it: %s (%s)", text, code), nil)
 	case m.Subject == w.inbox+positionReply:
@@ -164,6 +166,57 @@ func (w *watch) statusLocked(m *nats.Msg) {
 		w.endSnapshotLocked()
 		w.pullLocked()
 	}
+}
+
+const (
+	// firstPullWait is how long a first pull without responders is repeated. It is short, so that the pull does not
+	// reach a server that has restarted meanwhile. See placement.go.
+	firstPullWait = 250 * time.Millisecond
+	// firstPullPause is the pause before each repetition.
+	firstPullPause = 10 * time.Millisecond
+)
+
+// firstPull tracks the requests that found no responders before the consumer's first answer.
+type firstPull struct {
+	misses   uint64
+	deadline time.Time // zero unless the first pull was one of them
+}
+
+// noRespondersLocked handles a request that has not reached the consumer. That ends the watch, unless the consumer is
+// new: in a cluster, the answer to its creation can overtake its subscription.
+func (w *watch) noRespondersLocked(reply string) {
+	reply = strings.TrimPrefix(reply, w.inbox)
+	isPull := reply != positionReply && reply != drainedReply
+
+	first := &w.in.firstPull
+	first.misses++
+	if first.misses == 1 && isPull {
+		first.deadline = time.Now().Add(firstPullWait)
+	}
+
+	onlyMisses := first.misses == w.in.activity // no answer, and no reconnect
+	if !onlyMisses || time.Now().After(first.deadline) {
+		w.loseConsumerLocked("the consumer is gone", natsperm.NoResponders(w.nextSubject))
+		return
+	}
+
+	switch reply {
+	case positionReply: // the probe repeats it
+		return
+	case drainedReply:
+		w.in.drain.open = false
+	case snapshotReply:
+		w.in.snapshot.open = 0
+		w.in.snapshot.window = 1
+	default:
+		w.puller.Reset()
+	}
+
+	time.AfterFunc(firstPullPause, func() {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.pullLocked()
+	})
 }
 
 // heartbeatLocked records the consumer's position.

@@ -27,8 +27,7 @@ func (src *Source) List(ctx context.Context, scope kv.Scope, kind Kind, visit fu
 
 // ListFrom is List for a request, which may have a cursor.
 //
-// It starts again if it loses its consumer before it has visited anything. That happens in a healthy cluster too: the
-// answer to the creation can overtake the consumer's subscription, so that the first pull has no responders.
+// It starts again if it loses its consumer before it has visited anything.
 func (src *Source) ListFrom(ctx context.Context, req kv.OpenRequest, kind Kind, visit func(*kv.Update) bool) error {
 	visited := false
 	noteVisit := func(u *kv.Update) bool {

@@ -29,6 +29,7 @@ type fakeCluster struct {
 	// leaders has the leader of each stream info in turn, and places the server of each consumer. Their last repeats.
 	leaders, places []string
 	record          string // the reply to a read of the record of removed markers
+	uncompacted     bool
 
 	mu      sync.Mutex
 	infos   int
@@ -68,6 +69,10 @@ func (c *fakeCluster) info(*nats.Msg) any {
 
 	follower := &jetstream.PeerInfo{Current: true, Active: time.Millisecond}
 	reserved := map[string]uint64{"$KV.b." + trim.RecordKey: 1}
+	if c.uncompacted {
+		reserved = nil
+	}
+
 	return jetstream.StreamInfo{
 		Config:  jetstream.StreamConfig{Name: "KV_b", Replicas: 3, MaxMsgsPerSubject: c.history},
 		State:   jetstream.StreamState{FirstSeq: 1, LastSeq: 100_000, NumSubjects: 100_000, Subjects: reserved},

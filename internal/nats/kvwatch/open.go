@@ -101,11 +101,11 @@ func (src *Source) openOnce(ctx context.Context, req kv.OpenRequest, kind Kind) 
 		natsperm.Local(src.stream.API.Conn).Store(kvstream.WatchedKeys(src.stream.Prefix), src.stream.LargeKeys)
 	}
 	config := w.consumerConfig(&before.Config, kind == Keys)
-	state, err := src.createConsumer(ctx, before, config, place)
+	state, err := src.createAvoidingStalled(ctx, before, config, place)
 	if jsclient.Code(err) == jsclient.CodeConsumerLimit && first && req.Abandoned != "" {
 		// That one may have held the last place.
 		awaitRemoval()
-		state, err = src.createConsumer(ctx, before, config, place)
+		state, err = src.createAvoidingStalled(ctx, before, config, place)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("create consumer: %w", jsclient.AsBucketError(src.stream.Bucket, err))
@@ -115,6 +115,7 @@ func (src *Source) openOnce(ctx context.Context, req kv.OpenRequest, kind Kind) 
 			w.abandon(ctx)
 		}
 	}()
+	w.server = state.Cluster.Leader
 	if err := w.attach(state.Name); err != nil {
 		return nil, fmt.Errorf("bucket %q: subscribe: %w", src.stream.Bucket, err)
 	}

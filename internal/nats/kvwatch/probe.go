@@ -240,6 +240,7 @@ func (w *watch) awaitPosition(ctx context.Context, head uint64, reconnected bool
 	w.mu.Unlock()
 	defer a.OnStall(patience, sync.OnceFunc(func() {
 		a.Reach.Stalls.Store(scope, stalls+1)
+		w.src.stalledOn.Store(new(w.server))
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		w.loseConsumerLocked(fmt.Sprintf("the consumer has not reached revision %d within %v", head, patience), nil)

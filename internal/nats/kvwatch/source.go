@@ -41,6 +41,8 @@ type Source struct {
 	// watched is set once a watch has begun to open.
 	watched atomic.Bool
 	idle    idleMirror
+	// stalledOn names the server of a consumer that has stalled, until the next consumer is created.
+	stalledOn atomic.Pointer[string]
 }
 
 // New returns the source of a bucket's watches. It sends no request.

@@ -66,6 +66,7 @@ type watch struct {
 	relist      bool
 	listing     bool // a re-list without live updates
 	consumer    string
+	server      string // the consumer's, in a cluster
 	inbox       string
 	nextSubject string
 	sub         *nats.Subscription

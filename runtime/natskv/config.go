@@ -97,7 +97,8 @@ type BucketConfig struct {
 	MaxControlLine int
 	// EmptyPut selects how this process interprets empty puts.
 	EmptyPut EmptyPut
-	// Timeout bounds each operation; default 30 s. Opening a watch may take 5 s more for each million keys.
+	// Timeout bounds each operation; default 30 s. Opening a watch may take 5 s more for each million keys,
+	// and several times that on a compacted bucket.
 	Timeout time.Duration
 	// Watch tunes watches and listings.
 	Watch WatchConfig

@@ -6,7 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -92,11 +94,13 @@ func (a API) CreateConsumer(ctx context.Context, info *jetstream.StreamInfo, c C
 		_ = backoff.Sleep(later, AbandonTimeout)
 		cancel()
 	})()
+	var list listWait
 	every, maxNames := ResendEvery, 1
 	switch {
 	case stream.Replicas <= 1:
 	case c.DeliverPolicy == DeliverLastPerSubject && stream.MaxMsgsPerSubject != 1:
 		maxNames = 4 // the server builds a list of all keys for each
+		list.until = time.Now().Add(min(queuedLists*KeyWalk(info.State.NumSubjects), a.timeout/3))
 	default:
 		every, maxNames = ResendEvery/2, math.MaxInt
 	}
@@ -106,6 +110,13 @@ func (a API) CreateConsumer(ctx context.Context, info *jetstream.StreamInfo, c C
 	var mu sync.Mutex
 	var names []string
 	state, err := Resend(later, a, every, func(ctx context.Context) (ConsumerState, error) {
+		if list.isUnderWay(ctx, a, stream.Name) {
+			<-ctx.Done() // the earlier request has the result
+			return ConsumerState{}, ctx.Err()
+		}
+		list.unanswered.Add(1)
+		defer list.unanswered.Add(-1)
+
 		mu.Lock()
 		if len(names) < maxNames {
 			names = append(names, consumerPrefix+nuid.Next())
@@ -128,6 +139,36 @@ func (a API) CreateConsumer(ctx context.Context, info *jetstream.StreamInfo, c C
 		err = &consumerLimitError{command: fix, err: err}
 	}
 	return state, err
+}
+
+// queuedLists is how many lists of keys a healthy server may have to build before it answers, as when a fleet starts.
+const queuedLists = 20
+
+// listWait holds back the copies of a request for which the server lists many keys, since each would add a list.
+type listWait struct {
+	until      time.Time
+	unanswered atomic.Int32
+	checking   sync.Mutex
+}
+
+// isUnderWay reports whether an earlier request is likely to be answered, because every replica is still running.
+func (w *listWait) isUnderWay(ctx context.Context, a API, stream string) bool {
+	if w.unanswered.Load() == 0 || time.Now().After(w.until) {
+		return false
+	}
+	if !w.checking.TryLock() {
+		return true
+	}
+	defer w.checking.Unlock()
+
+	bounded, cancel := context.WithDeadline(ctx, w.until)
+	defer cancel()
+
+	info, err := a.StreamInfo(bounded, stream)
+	if err != nil {
+		return ctx.Err() != nil
+	}
+	return UnanimousLeader(info) != "" && slices.Max(silencesOf(info)) < ResendEvery.Nanoseconds()
 }
 
 func (a API) sendCreate(ctx context.Context, stream string, c ConsumerConfig) (state ConsumerState, err error) {

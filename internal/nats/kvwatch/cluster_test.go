@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -31,6 +32,9 @@ type fakeCluster struct {
 	record          string // the reply to a read of the record of removed markers
 	uncompacted     bool
 
+	createTakes time.Duration
+	silence     time.Duration // of one follower, once a consumer has been requested
+
 	mu      sync.Mutex
 	infos   int
 	placed  map[string]string // the server of each consumer
@@ -54,7 +58,11 @@ func (c *fakeCluster) source(t *testing.T) *Source {
 			reply := answer(m)
 			c.mu.Unlock()
 
-			_ = m.Respond(testkit.Value(json.Marshal(reply)))
+			var delay time.Duration
+			if strings.Contains(subject, ".CREATE.") {
+				delay = c.createTakes
+			}
+			time.AfterFunc(delay, func() { _ = m.Respond(testkit.Value(json.Marshal(reply))) })
 		}))
 	}
 
@@ -67,7 +75,11 @@ func (c *fakeCluster) info(*nats.Msg) any {
 	leader := c.leaders[min(c.infos, len(c.leaders)-1)]
 	c.infos++
 
-	follower := &jetstream.PeerInfo{Current: true, Active: time.Millisecond}
+	followers := []*jetstream.PeerInfo{{Current: true}, {Current: true}}
+	if len(c.placed) > 0 {
+		followers[1].Active = c.silence
+	}
+
 	reserved := map[string]uint64{"$KV.b." + trim.RecordKey: 1}
 	if c.uncompacted {
 		reserved = nil
@@ -76,7 +88,7 @@ func (c *fakeCluster) info(*nats.Msg) any {
 	return jetstream.StreamInfo{
 		Config:  jetstream.StreamConfig{Name: "KV_b", Replicas: 3, MaxMsgsPerSubject: c.history},
 		State:   jetstream.StreamState{FirstSeq: 1, LastSeq: 100_000, NumSubjects: 100_000, Subjects: reserved},
-		Cluster: &jetstream.ClusterInfo{Name: "c", Leader: leader, Replicas: []*jetstream.PeerInfo{follower, follower}},
+		Cluster: &jetstream.ClusterInfo{Name: "c", Leader: leader, Replicas: followers},
 	}
 }
 
@@ -104,12 +116,13 @@ func (c *fakeCluster) open(t *testing.T, after kv.Cursor) (server string, create
 			testkit.Must(t, w.Close(ctx))
 		}
 
+		synctest.Wait() // for the deletions that nobody awaits
 		c.mu.Lock()
 		defer c.mu.Unlock()
 
 		server = c.placed[consumer]
 		created = len(c.placed)
-		if c.deleted != created {
+		if c.deleted < created {
 			t.Errorf("%d consumers were deleted, want all %d", c.deleted, created)
 		}
 	})

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/runtime/kv"
@@ -69,6 +70,18 @@ func TestOnlyCostlyConsumersAreCreatedOneAtATime(t *testing.T) {
 		if server != "leader" || created != c.want || err != nil {
 			t.Errorf("%s: got %d consumers, the server %q and error %v, want %d and the leader",
 				name, created, server, err, c.want)
+		}
+	}
+}
+
+func TestASlowListOfKeysIsRepeatedOnlyIfAReplicaIsSilent(t *testing.T) {
+	for silence, want := range map[time.Duration]int{time.Second: 1, 2 * time.Second: 4} {
+		cluster := &fakeCluster{
+			history: 5, createTakes: 8 * time.Second, silence: silence,
+			leaders: []string{"leader"}, places: []string{"leader"},
+		}
+		if _, created, err := cluster.open(t, kv.Cursor{}); created != want || err != nil {
+			t.Errorf("after a silence of %v: got %d consumers and error %v, want %d", silence, created, err, want)
 		}
 	}
 }

@@ -48,11 +48,14 @@ func (f *Follower) adoptsInMemory() bool {
 }
 
 // isRefilled reports whether the log is known to have a lasting row. If the fold has none to lose, any message will do.
+// A mirror must also have caught up, or the fold would take a part of the rows for all of them.
 func (f *Follower) isRefilled(info kv.LogInfo) bool {
 	s, end := &f.refill, logEnd{info.Created.UnixNano(), info.LastTime.UnixNano(), info.Last}
 	log, canList := f.cfg.Watcher.(kv.Reader)
+	mayBeCopying := info.Mirror && (info.Lag > 0 || !info.Connected)
+
 	switch {
-	case info.Messages <= info.Reserved:
+	case info.Messages <= info.Reserved, mayBeCopying:
 		return false
 	case end == s.searched:
 		return s.found

@@ -4,4 +4,7 @@
 // The fold and nats commands are the real ones. systemctl is a stand-in that controls the test's own processes, and the
 // router's disk is a directory with a quota. The steps of docs/guides/kubernetes.md run too, with a stand-in for
 // kubectl that plays a pod on folders.
+//
+// TestRecipes runs the procedures that rewrite a bucket while a writer works, and compares the rows of each node with
+// the writer's own record.
 package drill

@@ -124,13 +124,13 @@ func TestPurgedBucket(t *testing.T) {
 	testkit.Must(n, err)
 
 	testkit.Must(n, stream.Purge(n.ctx()))
-	n.contains(n.runbook("The bucket was purged", 1), "Wrote 2 of the 2 rows")
+	n.contains(n.runbook("The bucket was purged", 1), "Wrote 2 changes")
 	other := n.newNode()
 	other.serves("newer", "a")
 
 	testkit.Must(n, stream.Purge(n.ctx()))
 	n.contains(n.sh(`fold put-back "$BACKUP/fold" --deleted-since 1h --yes`), "Wrote 0 of", "2 of them have no delete marker")
-	n.contains(n.runbook("The bucket was purged", 2), "Wrote 2 of the 2 rows")
+	n.contains(n.runbook("The bucket was purged", 2), "Wrote 2 changes")
 	other.serves("one", "a", "b")
 }
 

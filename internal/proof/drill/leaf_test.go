@@ -38,6 +38,15 @@ type layout struct {
 }
 
 func newLayout(t *testing.T) *layout {
+	l := newHub(t)
+	for _, name := range []string{"eu", "us"} {
+		l.addLeaf(name, l.varz().LeafNode.Port)
+	}
+	return l
+}
+
+// newHub returns a layout that has no sites yet.
+func newHub(t *testing.T) *layout {
 	testkit.Long(t)
 	t.Parallel()
 	l := &layout{site: &site{T: t}, etc: t.TempDir()}
@@ -51,12 +60,17 @@ func newLayout(t *testing.T) *layout {
 		testkit.Must(l, os.WriteFile(filepath.Join(l.etc, name), data, 0o600))
 	}
 	l.connect(l.server("hub.conf", "$LEAF_PASSWORD", "secret"))
-	port := l.varz().LeafNode.Port
-	for _, name := range []string{"eu", "us"} {
-		l.leaves = append(l.leaves, l.server("leaf.conf", "$SITE", name, "$HUB_URL", fmt.Sprintf(`"tls://leaf:secret@127.0.0.1:%d"`, port)))
-	}
-	l.await("two leaf nodes", 0, func() bool { return natstest.Raw(l.srv).NumLeafNodes() == 2 })
 	return l
+}
+
+// addLeaf starts a site's server, which reaches the hub at a port of the loopback.
+// The settings are added to those of its link.
+func (l *layout) addLeaf(name string, port int, settings ...string) *natstest.Server {
+	url := fmt.Sprintf(`"tls://leaf:secret@127.0.0.1:%d"`, port)
+	leaf := l.server("leaf.conf", "$SITE", name, "$HUB_URL", url+"\n"+strings.Join(settings, "\n"))
+	l.leaves = append(l.leaves, leaf)
+	l.await("the leaf node "+name, 0, func() bool { return natstest.Raw(l.srv).NumLeafNodes() == len(l.leaves) })
+	return leaf
 }
 
 // server runs a file of deploy/nats, on free ports of the loopback and with its own directory.
@@ -79,9 +93,10 @@ func (l *layout) varz() *server.Varz {
 }
 
 // host returns a shell whose commands reach a server.
-func (l *layout) host(srv *natstest.Server) *node {
-	dir := l.TempDir()
-	return &node{site: l.site, dir: dir, env: []string{"PATH=" + bin, "HOME=" + dir, "NATS_URL=" + srv.URL(), "NATS_TIMEOUT=1m"}}
+func (s *site) host(srv *natstest.Server) *node {
+	dir := s.TempDir()
+	env := []string{"PATH=" + bin, "HOME=" + dir, "NATS_URL=" + srv.URL(), "NATS_TIMEOUT=1m"}
+	return &node{site: s, dir: dir, env: env}
 }
 
 // mirror creates a site's mirror as docs/guides/sites.md says.

@@ -44,9 +44,9 @@ func TestAMirrorHasParted(t *testing.T) {
 	}
 
 	l.contains(site.runbook(remedy, 0), "route.acme.lost")
-	site.runbook(remedy, 1)
+	site.runbook("Re-create a mirror", 0)
 	l.await("the node stops", 0, func() bool { return errors.Is(db.Err(), kv.ErrLogReplaced) })
-	site.runbook(remedy, 2)
+	site.runbook("Re-create a mirror", 1)
 	hub.sh("fold wait --bucket edge --timeout 1m")
 	l.await("the node is ready", 0, func() bool { return db.Ready() == nil })
 	revoked := routesv1fold.RouteKey{Tenant: "acme", Domain: "revoked"}

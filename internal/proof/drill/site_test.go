@@ -67,7 +67,7 @@ var install = sync.OnceValue(func() error {
 	}
 	self, err := os.Executable()
 	err = errors.Join(err, os.Symlink(self, filepath.Join(bin, "router")), os.Symlink(self, filepath.Join(bin, "systemctl")))
-	for _, name := range []string{"mv", "date", "df", "chown", "stat", "sh", "cp", "rm", "mkdir"} {
+	for _, name := range []string{"mv", "date", "df", "chown", "stat", "sh", "cp", "rm", "mkdir", "diff", "wc"} {
 		path, lookErr := exec.LookPath(name)
 		err = errors.Join(err, lookErr, os.Symlink(path, filepath.Join(bin, name)))
 	}
@@ -346,10 +346,17 @@ func (n *node) runbookWith(heading string, i int, assignment string, code int) s
 
 func (n *node) sh(script string) string {
 	n.Helper()
+	out, err := n.try(script)
+	testkit.Must(n, err)
+	return out
+}
+
+// try is sh for a script that may fail.
+func (n *node) try(script string) (string, error) {
+	n.Helper()
 	cmd := exec.CommandContext(n.ctx(), "/bin/sh", "-ec", script)
 	cmd.Dir, cmd.Env, cmd.WaitDelay = n.dir, append([]string{"NODES=" + n.address()}, n.env...), slack
 	out, err := cmd.CombinedOutput()
 	n.Logf("$ %s\n%s", script, out)
-	testkit.Must(n, err)
-	return string(out)
+	return string(out), err
 }

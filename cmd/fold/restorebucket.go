@@ -78,7 +78,7 @@ Values keep their content type, and the bucket's max age restarts for each writt
   - If the store has no accepted value, or may have missed it, the bucket's value stays and the exit code is 1.
     --overwrite deletes it.
   - A key to delete is purged if the node's journal still has its purge. An artifact has no journal, so after a
-    restore from one, purge revoked keys again.
+    restore from one, purge revoked keys again. A deleted row with secrets may be purged too.
   - A session's row is left to the session, even with --overwrite. But one from the backup is deleted if the store
     has since deleted or replaced it.
   - If its table drops expired rows, a key with a TTL gets the remaining TTL, or counts as deleted if none remains.

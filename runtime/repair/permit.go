@@ -152,7 +152,8 @@ func (p *Repairer) inMemoryHint(cause protocol.Cause) string {
 	if p.o.Mode != Off && (cause == protocol.CauseReplaced || cause == protocol.CauseRewound) {
 		return "this node serves what may be the last copy of its rows, until the bucket has a row of its tables " +
 			"and scope that neither expires nor belongs to a session; write all rows at once, as with fold apply, " +
-			"since they replace the node's; or restart the process to drop its rows and load the bucket as it is"
+			"since they replace the node's; on a mirror, wait until that has caught up with its origin; " +
+			"or restart the process to drop its rows and load the bucket as it is"
 	}
 	return restart
 }

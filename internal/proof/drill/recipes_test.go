@@ -8,17 +8,18 @@ import (
 	"io"
 	"net"
 	"os"
+	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/testkit"
-	recipesv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/recipes/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/recipes/v1/recipesv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/runtime/kv"
 )
 
 // TestRecipes runs the manual's recipes that rewrite a bucket, beside a working service.
@@ -70,11 +71,28 @@ func (s *service) run(st step) string {
 	return out
 }
 
+// backUp runs a step that writes a backup to a folder of $BACKUP. The backup must have the expiring route, so if that
+// expires first, backUp starts again with a longer TTL.
+func (s *service) backUp(st step, folder string) {
+	s.Helper()
+	for ttl := shortTTL; ttl < slack; ttl *= 2 {
+		s.putExpiring(ttl)
+		testkit.Must(s, s.disk.Sync(s.ctx()))
+		s.run(st)
+
+		if _, err := s.bucket.Get(s.ctx(), s.key(expiredHost)); !errors.Is(err, kv.ErrKeyNotFound) {
+			testkit.Must(s, err)
+			return
+		}
+		testkit.Must(s, os.RemoveAll(filepath.Join(s.shared, folder)))
+	}
+	s.Fatal("the route expired during every backup, want a backup that has it")
+}
+
 func restoreABucket(t *testing.T) {
 	const backup, remedy = "Back up and restore a bucket", "The bucket was re-created or restored"
 	s := runningService(t)
-	s.putExpiring()
-	s.run(s.step("backups.md", backup, 0))
+	s.backUp(s.step("backups.md", backup, 0), "bucket")
 	s.endRows()
 
 	// No recipe could recover a write that has reached no node.
@@ -102,9 +120,7 @@ func refillFromABackup(t *testing.T) {
 	s := runningService(t)
 	var saved rows
 	s.withoutWrites(func() {
-		s.putExpiring()
-		testkit.Must(s, s.disk.Sync(s.ctx()))
-		s.run(s.step("backups.md", "Back up a fold", 0))
+		s.backUp(s.step("backups.md", "Back up a fold", 0), "fold")
 		saved = s.record.newest()
 	})
 	s.endRows()
@@ -139,16 +155,22 @@ func removeAMaxAge(t *testing.T) {
 	s := newService(site, site.srv, "--max-age 1h")
 	s.startNodes()
 
-	s.record.set("note.evicted", "first")
-	_, err := s.disk.Tables.Note.Put(s.ctx(), &recipesv1.Note{Id: "evicted", Text: "first"})
-	testkit.Must(s, err)
-	s.agree()
+	s.putNote()
 	s.ageOut()
 
 	s.fill()
-	s.putExpiring()
+	s.putExpiring(shortTTL)
 	s.endRows()
 	s.run(s.step("repair.md", "Removing or raising a limit", 0))
+	s.finish()
+
+	// A new node has every row, so the older ones start afresh, one at a time.
+	s.resumeWriter()
+	s.disk.stop()
+	testkit.Must(s, os.RemoveAll(s.store))
+	s.startNodes()
+	s.memory.stop()
+	s.startNodes()
 	s.finish()
 
 	if info, err := s.bucket.Info(s.ctx()); err != nil || info.Retention.MaxAge != 0 {
@@ -159,7 +181,7 @@ func removeAMaxAge(t *testing.T) {
 func moveToANewBucket(t *testing.T) {
 	const heading = "Move the rows to a new bucket"
 	s := runningService(t)
-	s.putExpiring()
+	s.putExpiring(shortTTL)
 	s.endRows()
 
 	move := s.step("deleted-keys.md", heading, 0)
@@ -186,16 +208,26 @@ func moveToANewBucket(t *testing.T) {
 func changeAKeyPattern(t *testing.T) {
 	const file, heading, evicted = "schema-changes.md", "Changing a key pattern", "Moving evicted rows"
 	s := runningService(t)
-	s.putExpiring()
+	s.putExpiring(shortTTL)
 	s.endRows()
+
+	// A purge leaves no marker, like an eviction.
+	note := s.putNote()
+	testkit.Must(s, s.stream(s.srv).Purge(s.ctx(), jetstream.WithPurgeSubject("$KV.edge."+note)))
 
 	copyRows := s.step(file, heading, 0)
 	if copyRows.says("Pause the writers") {
 		s.pauseWriter()
 	}
-	s.run(s.step(file, evicted, 0))
+
+	// Among the routes, the command must bring back no ended row. Among the notes, it has one to restore.
+	writeBack := s.step(file, evicted, 0)
+	s.run(writeBack)
+	writeBack.commands = strings.Replace(writeBack.commands, " route. ", " note. ", 1)
+	s.contains(s.run(writeBack), "Wrote 1 ")
 
 	old := s.record.newest()
+	delete(old, note)
 	for key, token := range old {
 		host := testkit.Value(recipesv1fold.ParseRouteKey(key)).Host
 		s.record.set(recipesv1fold.RouteV2Key{Tenant: "acme", Host: host}.String(), token)
@@ -224,7 +256,7 @@ func recreateAMirror(t *testing.T) {
 	l.mirror(leaf)
 	s.startNodes()
 	s.fill()
-	s.putExpiring()
+	s.putExpiring(shortTTL)
 	s.endRows()
 
 	// The hub removes a delete marker, as a compaction does. The site can't, so its page must lead to this recipe.
@@ -239,8 +271,11 @@ func recreateAMirror(t *testing.T) {
 
 	recreate := s.step("sites.md", heading, 0)
 	s.contains(recreate.before, "stop applying updates", "strict nodes are unready")
-	s.slowNextCopy(link)
+	looked := s.holdNextCopy(link)
 	s.run(recreate)
+	s.await("the node in memory refuses a mirror that has only some rows", slack, func() bool {
+		return looked.Load() || s.Failed()
+	})
 
 	s.await("the node with a disk stops following", 0, s.disk.hasStopped)
 	s.run(s.step("sites.md", heading, 1))
@@ -263,30 +298,45 @@ func (s *service) stream(srv *natstest.Server) jetstream.Stream {
 	return stream
 }
 
-// slowNextCopy narrows the link while a new mirror copies the rows. The copy then outlasts two of a stopped node's
-// looks at the bucket, as that of a large bucket would.
-func (s *service) slowNextCopy(l *link) {
-	const (
-		size     = quietRows * 1000 // bytes
-		duration = 12 * time.Second
-	)
-	ctx := s.ctx()
+// holdNextCopy stalls the link when a new mirror has half of the rows, until the node in memory has looked at that
+// mirror and refused it. The result becomes true then.
+func (s *service) holdNextCopy(l *link) *atomic.Bool {
+	const half = quietRows * 1000 / 2 // bytes
+	ctx := testkit.Within(s, 2*slack)
 	mirror := s.stream(s.local)
 	created := mirror.CachedInfo().Created
-	copied := 0
 
+	// The node can ask nothing until the mirror has rows, so it does not stop for an empty one.
+	release := s.memory.relay.HoldUploads()
+	s.Cleanup(release)
+
+	var looked atomic.Bool
+	hasLooked := func() bool {
+		info, err := mirror.Info(ctx)
+		isPartial := err == nil && info.State.Msgs > quietRows/10 && info.State.Msgs < quietRows
+		if isPartial {
+			release()
+			looked.Store(s.memory.hasStopped())
+		}
+		return looked.Load() || s.Failed()
+	}
+
+	copied := 0
 	l.intercept(func(bytes int) {
-		if copied >= size {
+		if copied >= half {
 			return
 		}
 		if info, err := mirror.Info(ctx); err == nil && !info.Created.Equal(created) {
 			copied += bytes
-			time.Sleep(duration * time.Duration(bytes) / size) // Real time: this is the link's bandwidth.
+		}
+		if copied >= half {
+			_ = testkit.Poll(ctx, hasLooked) // the caller reports a timeout
 		}
 	})
+	return &looked
 }
 
-// link is a TCP proxy between a leaf node and the hub.
+// link is a TCP proxy between a leaf node and the hub. Unlike natstest.Relay, it can stop a download at a given byte.
 type link struct {
 	port int
 

@@ -36,6 +36,8 @@ const (
 	// The writer changes churnedRows routes. The quietRows others have 1 kB each, and never change.
 	churnedRows = 100
 	quietRows   = 200
+
+	shortTTL = 3 * time.Second
 )
 
 // renamedBucket lets the generated writers use the manual's bucket.
@@ -208,13 +210,24 @@ func (s *service) awaitWrites() {
 }
 
 // putExpiring writes the route whose TTL endRows waits for.
-func (s *service) putExpiring() {
+func (s *service) putExpiring(ttl time.Duration) {
 	// A node may drop the row at any time, so its end is recorded before a node can have it.
 	s.record.set(s.key(expiredHost), "first")
 	s.record.set(s.key(expiredHost), absent)
-	w := recipesv1fold.NewRouteWriter(s.bucket, renamedBucket, fold.WithTTL(3*time.Second))
+	w := recipesv1fold.NewRouteWriter(s.bucket, renamedBucket, fold.WithTTL(ttl))
 	_, err := w.Put(s.ctx(), &recipesv1.Route{Tenant: "acme", Host: expiredHost, Token: "first"})
 	testkit.Must(s, err)
+}
+
+// putNote writes the row that a test evicts, and returns its key. Nodes keep an evicted note, unlike a route.
+func (s *service) putNote() string {
+	const key = "note.evicted"
+	s.record.set(key, "first")
+	_, err := s.disk.Tables.Note.Put(s.ctx(), &recipesv1.Note{Id: "evicted", Text: "first"})
+	testkit.Must(s, err)
+
+	s.agree()
+	return key
 }
 
 // endRows revokes one route, and waits until another has expired in the bucket. The nodes drop that one a little later.
@@ -233,8 +246,9 @@ func (s *service) endRows() {
 // replica is a node of the service.
 type replica struct {
 	*fold.DB[recipesv1fold.RecipesTables]
-	name string
-	stop func()
+	name  string
+	relay *natstest.Relay // carries its connection
+	stop  func()
 
 	mu sync.Mutex
 	at position
@@ -287,10 +301,10 @@ func (s *service) compare(r *replica, from position) error {
 // start opens a node. From its first read on, it must have every write that preceded its start.
 func (s *service) start(name, dir string, opts ...fold.Option) *replica {
 	s.Helper()
-	r := &replica{name: name}
+	r := &replica{name: name, relay: natstest.NewRelay(s, strings.TrimPrefix(s.local.URL(), "nats://"))}
 	s.withoutWrites(func() { r.at = s.record.end() })
 
-	nc, err := fold.Connect(s.ctx(), s.local.URL())
+	nc, err := fold.Connect(s.ctx(), r.relay.URL())
 	testkit.Must(s, err)
 	s.Cleanup(nc.Close)
 	opts = append(opts, fold.Logger(testkit.Logger(s, name)), func(c *fold.Config) { c.BucketName = "edge" })

@@ -73,6 +73,11 @@ func (p *proxy) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 			p.setHeaders(r)
 			if r.Out.Body != nil {
 				body.ReadCloser = r.Out.Body
+				if req.ProtoMajor == 2 {
+					// To end a call, the transport closes the body and waits for its Read. ReverseProxy's wrapper
+					// ignores that Close, so the call would last until the client sends again.
+					body.ReadCloser = req.Body
+				}
 				r.Out.Body = &body
 			}
 		},
@@ -96,6 +101,10 @@ func (p *proxy) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 		if !complete { // ReverseProxy has panicked with http.ErrAbortHandler
 			logFailure(req, "the response broke off")
 			_ = control.Flush() // a client that has got no byte would repeat the request
+
+			// Keep the server from waiting for the rest of the upload before it hangs up.
+			_ = control.SetReadDeadline(time.Now())
+			_ = req.Body.Close()
 		}
 	}()
 	reverse.ServeHTTP(w, req)

@@ -154,6 +154,12 @@ func (r *Router) forward(w http.ResponseWriter, req *http.Request, origin *url.U
 			p.SetURL(origin)
 			p.Out.Host = p.In.Host // the origin sees the host that the client asked for
 			p.SetXForwarded()
+
+			// To end a stream, the transport closes the body and waits for its Read. ReverseProxy's wrapper ignores
+			// that Close, so the stream would last until the client sends again.
+			if p.In.ProtoMajor == 2 && p.Out.Body != nil {
+				p.Out.Body = p.In.Body
+			}
 		},
 		ErrorHandler: func(w http.ResponseWriter, req *http.Request, err error) {
 			if req.Context().Err() == nil {

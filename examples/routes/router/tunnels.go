@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -110,7 +111,7 @@ func (s service) RoundTrip(req *http.Request) (res *http.Response, err error) {
 		out := req.Clone(req.Context())
 		out.URL.Scheme, out.URL.Host = s[i].target.Scheme, s[i].target.Host
 		if req.Body != nil {
-			out.Body = io.NopCloser(req.Body) // a failed attempt closes it; the proxy does so at the end
+			out.Body = &attemptBody{body: req.Body}
 		}
 		res, err = s[i].RoundTrip(out)
 		op, _ := errors.AsType[*net.OpError](err)
@@ -120,6 +121,28 @@ func (s service) RoundTrip(req *http.Request) (res *http.Response, err error) {
 		}
 	}
 	return res, err
+}
+
+// attemptBody is a request's body for one attempt. Close leaves an unread body open for the next attempt.
+type attemptBody struct {
+	body         io.ReadCloser
+	read, closed atomic.Bool
+}
+
+func (b *attemptBody) Read(p []byte) (int, error) {
+	b.read.Store(true) // before the check, so that a concurrent Close either prevents this Read or interrupts it
+	if b.closed.Load() {
+		return 0, http.ErrBodyReadAfterClose
+	}
+	return b.body.Read(p)
+}
+
+func (b *attemptBody) Close() error {
+	b.closed.Store(true)
+	if !b.read.Load() {
+		return nil
+	}
+	return b.body.Close()
 }
 
 // removedGrace is how long the requests of a removed tunnel may go on. A node that stops cleanly can finish them.
@@ -153,7 +176,12 @@ func (t tunnel) RoundTrip(req *http.Request) (*http.Response, error) {
 		return nil, &net.OpError{Op: "dial", Err: errTunnelRemoved}
 	}
 	ctx, cancel := context.WithCancelCause(req.Context())
-	forget := context.AfterFunc(t.open, func() { cancel(errTunnelRemoved) })
+	forget := context.AfterFunc(t.open, func() {
+		cancel(errTunnelRemoved)
+		if req.Body != nil {
+			_ = req.Body.Close() // the pool does not watch ctx while it waits for the client to send
+		}
+	})
 	context.AfterFunc(ctx, func() { forget() })
 	res, err := t.pool.RoundTrip(req.WithContext(ctx))
 	if err == nil && res.StatusCode == http.StatusSwitchingProtocols {

@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/url"
-	"strings"
 	"testing"
 
 	"github.com/typedfold/fold/examples/routes/gen/tunnels/v1/tunnelsv1fold"
@@ -29,9 +28,17 @@ func TestTunnelsShareRequests(t *testing.T) {
 		return nil, &net.OpError{Op: "dial", Err: errors.New("refused")}
 	}
 	answers := map[string]int{}
-	for range 400 {
+	for i := range 400 {
+		body, sender := io.Pipe() // it can't be read once an attempt has closed it
+		go func() {
+			_, _ = io.WriteString(sender, "body")
+			_ = sender.Close()
+		}()
+		req := httptest.NewRequest(http.MethodPost, "/a%2Fb?c=d", body)
+		req.ProtoMajor = 1 + i%2
+
 		w := httptest.NewRecorder()
-		r.serveService(w, httptest.NewRequest(http.MethodPost, "/a%2Fb?c=d", strings.NewReader("body")), "web")
+		r.serveService(w, req, "web")
 		answers[w.Body.String()]++
 	}
 	red, blue := answers["red /a%2Fb?c=d body"], answers["blue /a%2Fb?c=d body"]

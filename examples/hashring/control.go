@@ -6,6 +6,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -48,6 +49,10 @@ func control(ctx context.Context, name string, args []string, stdout, stderr io.
 		return errors.New("join: want RING ID ADDRESS, and further pairs of ID ADDRESS")
 	case name == "leave" && len(args) < 2:
 		return errors.New("leave: want RING ID, and further IDs")
+	case name == "join":
+		if err := checkAddresses(args[1:]); err != nil {
+			return err
+		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, *timeout)
 	defer cancel()
@@ -71,6 +76,17 @@ func control(ctx context.Context, name string, args []string, stdout, stderr io.
 		}
 		return retryConflicts(func() error { return join(ctx, bucket, args[0], args[1:], weight, stdout) })
 	})
+}
+
+// checkAddresses catches a list of IDs, as leave takes, in place of pairs of ID and address. It refuses only a bare
+// word, since a ring's clients may use URLs or a default port.
+func checkAddresses(pairs []string) error {
+	for i := 0; i < len(pairs); i += 2 {
+		if address := pairs[i+1]; !strings.ContainsAny(address, ":./") {
+			return fmt.Errorf("join: want HOST:PORT after the ID %q, got %q", pairs[i], address)
+		}
+	}
+	return nil
 }
 
 // retryConflicts repeats a command for as long as another writer changes its origins first. The command's context

@@ -166,6 +166,8 @@ func TestCommandsReportWhatTheyHaveDone(t *testing.T) {
 	}{
 		{"join cdn o1 a:80 o2 b:80 --weight 100000", "join of 2", false},
 		{"join cdn o2 b:80 --weight 4294967296", "from 0 to 4294967295", true},
+		{"join cdn o6 f:80 o7 o8", `want HOST:PORT after the ID "o7"`, true},
+		{"join api a1 10.0.0.1 a2 http://b:80/", "join of 2", false},
 		{"leave cdn 02 o1", `no origin "02"`, true},
 		{"leave cdn o1", "o1 has already left", false},
 		{"join cdn o1 a:80", "join of 1", false},
@@ -422,8 +424,39 @@ func TestReadinessFollowsNATS(t *testing.T) {
 	testkit.Eventually(t, "ready", answers(200))
 	srv.Stop()
 	testkit.Eventually(t, "not ready without NATS", answers(503))
+	if code, body := exampletest.Fetch(t, "http://"+addr+"/readyz?stale=ok", ""); code != 200 {
+		t.Errorf("without NATS, the load balancer's probe gets %d %s, want 200", code, body)
+	}
 	if err := srv.Restart(); err != nil {
 		t.Fatal(err)
 	}
 	testkit.Eventually(t, "ready again", answers(200))
+}
+
+func TestServeRefusesAnEmptyServer(t *testing.T) {
+	args := []string{"serve", "--listen", "127.0.0.1:0", "--server", ""}
+	err := run(testkit.Context(t), args, io.Discard, io.Discard)
+	if err == nil || !strings.Contains(err.Error(), "--server is empty") {
+		t.Errorf("got %v, want the refusal of an empty --server", err)
+	}
+}
+
+func TestANodeLogsWhoJoinsAndLeaves(t *testing.T) {
+	url := natstest.New(t).URL()
+	node, _ := startServe(t, "--server", url)
+
+	for _, c := range []struct{ args, want string }{
+		{"join cdn o1 a:80", `"origin joined" ring=cdn origin=o1 address=a:80 weight=1`},
+		{"join cdn o1 a:80 --weight 2", `"origin updated" ring=cdn origin=o1 address=a:80 weight=2`},
+		{"leave cdn o1", `"origin left" ring=cdn origin=o1`},
+		{"join cdn o1 b:80", `"origin joined" ring=cdn origin=o1 address=b:80 weight=1`},
+	} {
+		testkit.Must(t, run(testkit.Context(t), strings.Fields(c.args+" --server "+url), io.Discard, io.Discard))
+
+		isLogged := func() bool { return strings.Contains(node.Stderr.String(), c.want) }
+		if testkit.Poll(testkit.Context(t), isLogged) != nil {
+			t.Fatalf("after %s, the log lacks %s:\n%s", c.args, c.want, &node.Stderr)
+		}
+	}
+	testkit.Must(t, node.End(t))
 }

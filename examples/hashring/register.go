@@ -16,24 +16,11 @@ import (
 
 	ringv1 "github.com/typedfold/fold/examples/hashring/gen/ring/v1"
 	"github.com/typedfold/fold/examples/hashring/gen/ring/v1/ringv1fold"
+	"github.com/typedfold/fold/examples/hashring/ring"
 	"github.com/typedfold/fold/examples/quickstart"
 )
 
-// register keeps an origin in its ring until db is closed. If the process dies, the other nodes remove the origin
-// after ttl. It returns at once, and calls stored each time that it has written the row, as after an outage.
-func register(db *database, origin *ringv1.Origin, ttl time.Duration, stored func()) error {
-	_, err := db.StartSession(ttl, func(ctx context.Context, s *fold.Session) error {
-		// With Put, a restarted origin need not wait for its old session to expire.
-		if _, err := db.With(s).Origin.Put(ctx, origin); err != nil {
-			return err
-		}
-		stored()
-		return nil
-	})
-	return err
-}
-
-// runRegister stands in for an origin. A real one calls register in its own process, once it listens.
+// runRegister stands in for an origin. A real one calls ring.Register in its own process, once it listens.
 func runRegister(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	server := quickstart.NATS{Name: "hashring-register"}
 	var bucket fold.BucketConfig
@@ -58,10 +45,6 @@ func runRegister(ctx context.Context, args []string, stdout, stderr io.Writer) e
 	}
 
 	origin := &ringv1.Origin{Ring: args[0], OriginId: args[1], Address: args[2], Weight: weight}
-	key := ringv1fold.OriginKey{Ring: origin.Ring, OriginID: origin.OriginId}
-	if _, err := key.AppendKey(nil); err != nil { // the session would retry it for ever
-		return err
-	}
 	stored := func() {
 		fmt.Fprintf(stdout, "ring %s: %s is registered by process %d\n", origin.Ring, origin.OriginId, os.Getpid())
 	}
@@ -74,7 +57,7 @@ func runRegister(ctx context.Context, args []string, stdout, stderr io.Writer) e
 		}
 		defer func() { err = errors.Join(err, db.Close()) }() // removes the origin
 
-		if err := register(db, origin, *ttl, stored); err != nil {
+		if err := ring.Register(db, origin, *ttl, stored); err != nil {
 			return err
 		}
 

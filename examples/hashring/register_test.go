@@ -2,6 +2,7 @@ package main
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -38,7 +39,7 @@ func TestARegisteredOriginLeavesWithItsProcess(t *testing.T) {
 
 		process := foldtest.Start(t, ringv1fold.Ring, fleet)
 		registered := &ringv1.Origin{Ring: "cdn", OriginId: "registered", Address: "b:80", Weight: 1}
-		if err := register(process.DB, registered, 10*time.Second, func() {}); err != nil {
+		if err := ring.Register(process.DB, registered, 10*time.Second, nil); err != nil {
 			t.Fatal(err)
 		}
 		expect("at first", "joined", "registered")
@@ -52,4 +53,16 @@ func TestARegisteredOriginLeavesWithItsProcess(t *testing.T) {
 		process.Crash()
 		expect("after its crash", "joined")
 	})
+}
+
+func TestRegisterRefusesAnInvalidOrigin(t *testing.T) {
+	db := foldtest.Open(t, ringv1fold.Ring)
+	for name, origin := range map[string]*ringv1.Origin{
+		"no address":     {Ring: "cdn", OriginId: "o1", Weight: 1},
+		"an overlong ID": {Ring: "cdn", OriginId: strings.Repeat("o", 1<<16), Address: "a:80", Weight: 1},
+	} {
+		if err := ring.Register(db, origin, 10*time.Second, nil); err == nil {
+			t.Errorf("Register accepts an origin with %s, want an error", name)
+		}
+	}
 }

@@ -41,6 +41,10 @@ func serve(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	if err := quickstart.ParseFlags(fs, args); err != nil {
 		return err
 	}
+	if server.Server == "" && isSet(fs, "server") { // usually an unset shell variable
+		return errors.New("--server is empty; pass a NATS URL, or leave out the flag to run the demo")
+	}
+
 	log := slog.New(slog.NewTextHandler(stderr, nil))
 	return server.Run(ctx, func(nc *nats.Conn, embedded, tmp string) (err error) {
 		srv, err := quickstart.Listen(*listen, log) // not ready until Serve
@@ -61,6 +65,8 @@ func serve(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 		}
 		if embedded != "" {
 			options = append(options, printChanges(stdout))
+		} else {
+			options = append(options, logChanges(log))
 		}
 
 		db, err := fold.Open(ctx, nc, cmp.Or(*data, tmp), ringv1fold.Ring, options...)
@@ -89,28 +95,6 @@ func defaultName(addr string) string {
 	host, _ := os.Hostname()
 	_, port, _ := net.SplitHostPort(addr)
 	return host + "-" + port
-}
-
-// printChanges has the demo print the origins that join, change and leave.
-func printChanges(w io.Writer) fold.Option {
-	joined := map[ringv1fold.OriginKey]bool{}
-	return fold.Follow(func(_ context.Context, c fold.Changes) error {
-		for _, e := range fold.Events(c, ringv1fold.OriginDesc) {
-			switch {
-			case e.New == nil:
-				delete(joined, e.Key)
-				fmt.Fprintf(w, "ring %s: %s has left\n", e.Key.Ring, e.Key.OriginID)
-			case joined[e.Key]:
-				fmt.Fprintf(w, "ring %s: %s is now at %s with weight %d\n",
-					e.Key.Ring, e.Key.OriginID, e.New.GetAddress(), e.New.GetWeight())
-			default:
-				joined[e.Key] = true
-				fmt.Fprintf(w, "ring %s: %s has joined with weight %d\n",
-					e.Key.Ring, e.Key.OriginID, e.New.GetWeight())
-			}
-		}
-		return nil
-	}, ringv1fold.OriginDesc)
 }
 
 // writeSample fills the embedded server's bucket.

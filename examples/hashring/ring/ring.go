@@ -40,8 +40,8 @@ func New(members ...Member) *Ring {
 // Members returns the members sorted by ID. The caller must not modify the slice.
 func (r *Ring) Members() []Member { return r.members }
 
-// Pick returns the member for a request, or false if the ring is empty. It takes a few nanoseconds
-// per member and does not allocate.
+// Pick returns the member for a request, or false if the ring is empty. It computes a logarithm
+// for each member, and does not allocate.
 func (r *Ring) Pick(request string) (Member, bool) {
 	if len(r.members) == 0 {
 		return Member{}, false
@@ -58,9 +58,31 @@ func (r *Ring) Pick(request string) (Member, bool) {
 
 // Order returns all members in failover order, starting with the result of Pick.
 func (r *Ring) Order(request string) []Member {
+	if len(r.members) == 0 {
+		return nil
+	}
+
+	type scored struct {
+		index int
+		score float64
+	}
 	h := xxhash.Sum64String(request)
-	members := slices.Clone(r.members)
-	slices.SortStableFunc(members, func(a, b Member) int { return cmp.Compare(b.score(h), a.score(h)) })
+	scores := make([]scored, 0, 32) // stays on the stack for a small ring
+	scores = slices.Grow(scores, len(r.members))
+	for i := range r.members {
+		scores = append(scores, scored{i, r.members[i].score(h)})
+	}
+	slices.SortFunc(scores, func(a, b scored) int {
+		if a.score == b.score {
+			return cmp.Compare(a.index, b.index) // the lower ID wins, as in Pick
+		}
+		return cmp.Compare(b.score, a.score)
+	})
+
+	members := make([]Member, len(scores))
+	for i, s := range scores {
+		members[i] = r.members[s.index]
+	}
 	return members
 }
 

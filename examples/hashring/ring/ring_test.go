@@ -119,6 +119,23 @@ func TestOrder(t *testing.T) {
 	}
 }
 
+func TestEqualScoresAreOrderedByID(t *testing.T) {
+	r := New(members(50)...)
+	for i := range r.members {
+		r.members[i].hash = uint64(i % 2)
+	}
+
+	order := r.Order("x")
+	for i := 1; i < len(order); i++ {
+		if order[i-1].hash == order[i].hash && order[i-1].ID > order[i].ID {
+			t.Fatalf("%s comes before %s, want the lower ID first", order[i-1].ID, order[i].ID)
+		}
+	}
+	if picked, _ := r.Pick("x"); picked != order[0] {
+		t.Errorf("Pick returns %s, want %s as in Order", picked.ID, order[0].ID)
+	}
+}
+
 func TestOrderOfComingDoesNotMatter(t *testing.T) {
 	ms := members(9)
 	want := owners(New(ms...), 1000)
@@ -160,5 +177,13 @@ func BenchmarkPick100(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
 		r.Pick("/path/of/a/request")
+	}
+}
+
+func BenchmarkOrder100(b *testing.B) {
+	r := New(members(100)...)
+	b.ReportAllocs()
+	for b.Loop() {
+		r.Order("/path/of/a/request")
 	}
 }

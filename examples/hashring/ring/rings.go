@@ -83,7 +83,7 @@ func memberOf(o *ringv1.Origin) Member {
 }
 
 // Handler answers GET /{ring} with the members of a ring, and GET /{ring}/{request} with the origin of a request and
-// those to try after it.
+// those to try after it. The request is the rest of the path, percent-decoded, without a leading slash or the query.
 func (r *Rings) Handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /{ring}", func(w http.ResponseWriter, req *http.Request) {

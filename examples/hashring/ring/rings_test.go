@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/foldtest"
 	runtime "github.com/typedfold/fold/runtime"
@@ -83,7 +85,7 @@ func TestHandler(t *testing.T) {
 		r.Handler().ServeHTTP(w, httptest.NewRequest("GET", path, nil))
 		return w.Code, w.Body.Bytes()
 	}
-	code, body := get("/cdn/some/path.jpg")
+	code, body := get("/cdn/some/path%2Ejpg?size=2")
 	var a answer
 	if err := json.Unmarshal(body, &a); err != nil || code != 200 {
 		t.Fatalf("%d %v %s", code, err, body)
@@ -100,5 +102,18 @@ func TestHandler(t *testing.T) {
 	}
 	if code, _ := get("/none/x"); code != 503 {
 		t.Errorf("request to no ring: %d", code)
+	}
+}
+
+// Nodes of different versions share the bucket, so an origin's encoding must not change.
+func TestOriginEncodingIsPinned(t *testing.T) {
+	const want = "\x0a\x03cdn" + "\x12\x02o1" + "\x1a\x04a:80" + "\x20\x02" + "\x2a\x02s1"
+
+	got, err := proto.Marshal(&ringv1.Origin{Ring: "cdn", OriginId: "o1", Address: "a:80", Weight: 2, Session: "s1"})
+	if err != nil || string(got) != want {
+		t.Errorf("the value is %q (error: %v), want %q", got, err, want)
+	}
+	if got, want := key("cdn", "o1").String(), "origin.cdn.o1"; got != want {
+		t.Errorf("the key is %q, want %q", got, want)
 	}
 }

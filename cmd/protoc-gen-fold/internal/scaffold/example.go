@@ -45,7 +45,7 @@ var examples = map[string]example{
 		workspace: "examples/routes/tunnel",
 		packages:  []string{"ring"},
 		required:  "register.go",
-		omitted:   []string{"main_test.go", "ring/deprecated.go", "ring/deprecated_test.go"},
+		omitted:   []string{"main_test.go", "ring/deprecated.go", "ring/deprecated_test.go", "ring/readme_test.go"},
 		next:      "Next, run go test ./... in the copy, or go run . for a demo with NATS inside.\n",
 	},
 	"tunnel": {

@@ -78,12 +78,18 @@ func control(ctx context.Context, name string, args []string, stdout, stderr io.
 	})
 }
 
-// checkAddresses catches a list of IDs, as leave takes, in place of pairs of ID and address. It refuses only a bare
-// word, since a ring's clients may use URLs or a default port.
+// checkAddresses catches a list of IDs, as leave takes, in place of pairs of ID and address. A bare host name is a
+// valid address, so it refuses only one that differs from its ID by a number, as in "o7 o8".
 func checkAddresses(pairs []string) error {
+	const digits = "0123456789"
+
 	for i := 0; i < len(pairs); i += 2 {
-		if address := pairs[i+1]; !strings.ContainsAny(address, ":./") {
-			return fmt.Errorf("join: want HOST:PORT after the ID %q, got %q", pairs[i], address)
+		id := pairs[i]
+		address := pairs[i+1]
+
+		isNextID := address != id && strings.TrimRight(address, digits) == strings.TrimRight(id, digits)
+		if isNextID && !strings.ContainsAny(address, ":./") {
+			return fmt.Errorf("join: want HOST:PORT after the ID %q, got %q", id, address)
 		}
 	}
 	return nil

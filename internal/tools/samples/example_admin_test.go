@@ -28,7 +28,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit/sandbox"
 )
 
-// adminAPI is the server of internal/tools/samples/admin-api.md.
+// adminAPI is the server of docs/guides/admin-api.md.
 type adminAPI struct {
 	db      *fold.DB[adminv1fold.AdminTables]
 	now     func() time.Time

@@ -47,7 +47,7 @@ func Example_generatedHooks() {
 	defer stop()
 	key := routesv1fold.RouteKey{Tenant: "acme", Domain: "shop.example"}
 
-	run := func(write func(routesv1fold.RouteTable) error) {
+	run := func(write func(routesv1fold.RouteReadWriter) error) {
 		r := new(router)
 		hooks := fold.Hooks(routesv1fold.RouteDesc, r.LoadRoute, r.ApplyRoute)
 		db, err := fold.Open(ctx, nc, dir, routesv1fold.Edge, hooks)
@@ -64,11 +64,11 @@ func Example_generatedHooks() {
 		fmt.Println("from", before, "to", after)
 	}
 
-	run(func(routes routesv1fold.RouteTable) error {
+	run(func(routes routesv1fold.RouteReadWriter) error {
 		_, err := routes.Put(ctx, &routesv1.Route{Tenant: key.Tenant, Domain: key.Domain, Origin: "web:80"})
 		return err
 	})
-	run(func(routes routesv1fold.RouteTable) error { return routes.Delete(ctx, key) })
+	run(func(routes routesv1fold.RouteReadWriter) error { return routes.Delete(ctx, key) })
 	// Output:
 	// from <nil> to web:80
 	// from web:80 to <nil>

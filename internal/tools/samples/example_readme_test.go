@@ -22,14 +22,14 @@ func Example_readme() {
 	}
 	defer db.Close()
 
-	routes := db.Tables.Route // a generated RouteTable
+	routes := db.Tables.Route
 	_, err = routes.Put(ctx, &routesv1.Route{Tenant: "acme", Domain: "shop.example", Origin: "web:80"})
 	if err != nil {
 		log.Fatal(err)
 	}
 
 	key := routesv1fold.RouteKey{Tenant: "acme", Domain: "shop.example"}
-	route, ok, err := routes.Get(ctx, key) // from this node's disk
+	route, ok, err := routes.Get(ctx, key) // RouteTable.Get reads this node's disk
 	fmt.Println(route.GetOrigin(), ok, err)
 
 	for _, key := range []routesv1fold.RouteKey{key, {Tenant: "acme", Domain: "absent.example"}} {

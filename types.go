@@ -26,7 +26,7 @@ type (
 	//	Revision() Revision                     // that of the last write, after Commit
 	//
 	// [DB.NewBatch] returns one. Add writes with a table's PutIn, CreateIn, UpdateIn and DeleteIn.
-	// A batch is for one goroutine and one Commit.
+	// A batch is for one goroutine and one Commit. For its errors, see [runtime.Batch.Commit].
 	Batch = runtime.Batch
 
 	// Rejection says why a value was refused.
@@ -108,5 +108,6 @@ type (
 	//	Seq() uint64       // the position in the bucket, or 0 for no revision
 	//	Key() K            // the row's key
 	//	KeyString() string // its NATS key
+	//	String() string    // for logs, such as "route.acme.shop@5"
 	Rev[K Key] = runtime.Rev[K]
 )

@@ -29,6 +29,16 @@ type revision struct {
 // untyped lets Batch.Match find the mark of any Rev.
 func (r revision) untyped() revision { return r }
 
+// formatRevision is the part of Rev.String that need not be compiled for each table.
+//
+//go:noinline
+func formatRevision(key string, seq uint64) string {
+	if seq == 0 {
+		return "no revision"
+	}
+	return fmt.Sprintf("%s@%d", key, seq)
+}
+
 // logMark is a number of follower.Logs. The zero value is no mark, as in a revision from NewRev.
 type logMark struct {
 	number uint32

@@ -106,6 +106,12 @@ func (r Rev[K]) KeyString() string { return KeyString(r.key) }
 // Seq returns the stream sequence, or 0 for no revision.
 func (r Rev[K]) Seq() uint64 { return r.seq }
 
+// String returns the NATS key and the stream sequence, such as "route.acme.shop@5", or "no revision".
+// The text is for logs. To store or send a revision, use [Rev.Seq].
+//
+//go:noinline
+func (r Rev[K]) String() string { return formatRevision(r.KeyString(), r.seq) }
+
 // Row is a row with its metadata.
 type Row[K Key, V proto.Message] struct {
 	Key K

@@ -34,7 +34,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with AccountDesc. There, a nil New means the row is gone.
 	AccountEvent = runtime.Event[AccountKey, *validatetestv1.Account]
-	// AccountRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// AccountRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	AccountRev = runtime.Rev[AccountKey]
 	// AccountPrefix selects rows by the first parts of their keys; see AccountAll.
 	AccountPrefix = runtime.Prefix[AccountKey]
@@ -72,7 +72,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with SecretDesc. There, a nil New means the row is gone.
 	SecretEvent = runtime.Event[SecretKey, *validatetestv1.Secret]
-	// SecretRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// SecretRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	SecretRev = runtime.Rev[SecretKey]
 	// SecretPrefix selects rows by the first parts of their keys; see SecretAll.
 	SecretPrefix = runtime.Prefix[SecretKey]
@@ -110,7 +110,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with BrokenDesc. There, a nil New means the row is gone.
 	BrokenEvent = runtime.Event[BrokenKey, *validatetestv1.Broken]
-	// BrokenRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// BrokenRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	BrokenRev = runtime.Rev[BrokenKey]
 	// BrokenPrefix selects rows by the first parts of their keys; see BrokenAll.
 	BrokenPrefix = runtime.Prefix[BrokenKey]
@@ -231,11 +231,14 @@ func (w AccountWriter) Update(ctx context.Context, row *validatetestv1.Account, 
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w AccountWriter) Mutate(ctx context.Context, key AccountKey, f func(row *validatetestv1.Account, exists bool) (*validatetestv1.Account, error)) (AccountRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w AccountWriter) Delete(ctx context.Context, key AccountKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -386,11 +389,14 @@ func (w SecretWriter) Update(ctx context.Context, row *validatetestv1.Secret, re
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w SecretWriter) Mutate(ctx context.Context, key SecretKey, f func(row *validatetestv1.Secret, exists bool) (*validatetestv1.Secret, error)) (SecretRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w SecretWriter) Delete(ctx context.Context, key SecretKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -541,11 +547,14 @@ func (w BrokenWriter) Update(ctx context.Context, row *validatetestv1.Broken, re
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w BrokenWriter) Mutate(ctx context.Context, key BrokenKey, f func(row *validatetestv1.Broken, exists bool) (*validatetestv1.Broken, error)) (BrokenRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w BrokenWriter) Delete(ctx context.Context, key BrokenKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }

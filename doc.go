@@ -6,21 +6,65 @@
 // # Open a bucket
 //
 // A table is a protobuf message with a key pattern. protoc-gen-fold generates a [Schema] for each bucket. Pass it to [Open],
-// with a connection from [Connect] and a directory for the copy:
+// with a connection from [Connect] and a directory for the copy.
 //
-//	db, err := fold.Open(ctx, nc, "data", routesv1fold.Edge)
-//	if err != nil {
-//		return err
+// This is a whole main.go for a project from "protoc-gen-fold init". Replace example.com/edge with your module's path.
+//
+//	package main
+//
+//	//go:generate go tool protoc-gen-fold generate
+//
+//	import (
+//		"cmp"
+//		"context"
+//		"fmt"
+//		"log"
+//		"os"
+//
+//		edgev1 "example.com/edge/gen/edge/v1"
+//		"example.com/edge/gen/edge/v1/edgev1fold"
+//
+//		"github.com/typedfold/fold"
+//	)
+//
+//	func main() {
+//		if err := run(context.Background()); err != nil {
+//			log.Fatalln(err, fold.Hint(err))
+//		}
 //	}
-//	defer db.Close()
+//
+//	func run(ctx context.Context) error {
+//		nc, err := fold.Connect(ctx, cmp.Or(os.Getenv("EDGE_NATS"), "nats://127.0.0.1:14222"))
+//		if err != nil {
+//			return err
+//		}
+//		defer nc.Close()
+//
+//		db, err := fold.Open(ctx, nc, "data", edgev1fold.Edge, fold.CreateBucket(fold.BucketConfig{}))
+//		if err != nil {
+//			return err
+//		}
+//		defer db.Close()
+//
+//		row := &edgev1.Route{Tenant: "acme", Domain: "shop.example.com", Origin: "web:80"}
+//		if _, err := db.Tables.Route.Put(ctx, row); err != nil {
+//			return err
+//		}
+//
+//		route, ok, err := db.Tables.Route.Get(ctx, edgev1fold.RouteKey{Tenant: "acme", Domain: "shop.example.com"})
+//		if err != nil {
+//			return err
+//		}
+//		fmt.Println(route.GetOrigin(), ok) // web:80 true
+//		return nil
+//	}
+//
+// [Config] has the settings that no [Option] covers, such as Validator and BucketName.
 //
 // # Read and write
 //
 // db.Tables has a field for each table. Its methods are documented in your generated package. For a message Route,
 // see RouteTable and RouteWriter there.
-//
-//	rev, err := db.Tables.Route.Put(ctx, row)
-//	route, ok, err := db.Tables.Route.Get(ctx, key)
 //
 // With [Resident], Peek reads a row from memory. [DB.Sync] waits for the writes of other processes. [DB.Snapshot] reads
 // several rows at one revision, and [DB.NewBatch] writes several atomically. [DB.With] adds options such as [WithTTL] to writes.
@@ -50,4 +94,14 @@
 //
 // An application does not need to import package runtime. That is the layer for generated code and for special needs,
 // such as another store or a writer without a local copy. Packages protocol and keyenc are not for applications.
+//
+// # Methods and fields from package runtime
+//
+// [Batch], [Status] and some other types are aliases, whose comments list their methods and fields. [DB] and [Config]
+// embed types of package runtime. go doc finds such a method or field only in that package:
+//
+//	go doc github.com/typedfold/fold/runtime Batch.Commit
+//	go doc github.com/typedfold/fold/runtime Status.Ready
+//	go doc github.com/typedfold/fold/runtime Fold.Export       # DB.Export
+//	go doc github.com/typedfold/fold/runtime Options.Validator # Config.Validator
 package fold

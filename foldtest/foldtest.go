@@ -1,9 +1,34 @@
 // Package foldtest opens generated tables in memory, for unit tests. It needs no server and no disk, and works inside a
 // testing/synctest bubble.
 //
-//	db := foldtest.Open(t, routesv1fold.Edge)
-//	_, err := db.Tables.Route.Put(t.Context(), row) // hooks have run when it returns
-//	route, ok, err := db.Tables.Route.Get(t.Context(), key)
+// This is a whole main_test.go for a project from "protoc-gen-fold init". Replace example.com/edge with your module's
+// path.
+//
+//	package main
+//
+//	import (
+//		"testing"
+//
+//		edgev1 "example.com/edge/gen/edge/v1"
+//		"example.com/edge/gen/edge/v1/edgev1fold"
+//
+//		"github.com/typedfold/fold/foldtest"
+//	)
+//
+//	func TestRoute(t *testing.T) {
+//		db := foldtest.Open(t, edgev1fold.Edge) // takes the options of fold.Open
+//
+//		row := &edgev1.Route{Tenant: "acme", Domain: "shop.example.com", Origin: "web:80"}
+//		if _, err := db.Tables.Route.Put(t.Context(), row); err != nil { // hooks have run when it returns
+//			t.Fatal(err)
+//		}
+//
+//		key := edgev1fold.RouteKey{Tenant: "acme", Domain: "shop.example.com"}
+//		route, _, err := db.Tables.Route.Get(t.Context(), key)
+//		if err != nil || route.GetOrigin() != "web:80" {
+//			t.Fatalf("got %v, %v; want the origin web:80", route, err)
+//		}
+//	}
 //
 // Everything but the bucket, the stream and the file system is the code that runs in production. [Start] opens a node that
 // a test can cut off and crash.

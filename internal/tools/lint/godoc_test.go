@@ -2,6 +2,7 @@ package lint
 
 import (
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -30,6 +31,36 @@ func TestGoDocShowsTheEverydayMethods(t *testing.T) {
 					t.Errorf("go doc -all %s does not show %s.%s with a comment", dir, typ, method)
 				}
 			}
+		}
+	}
+}
+
+func TestGoDocCommandsOfTheRootWork(t *testing.T) {
+	t.Parallel()
+	commands := regexp.MustCompile(`(?m)^//\tgo doc (\S+) (\S+)`).FindAllStringSubmatch(read(t, "doc.go"), -1)
+	if len(commands) == 0 {
+		t.Fatal("doc.go shows no go doc command")
+	}
+
+	for _, c := range commands {
+		if _, err := goTool("doc", c[1], c[2]); err != nil {
+			t.Errorf("go doc %s %s: %v", c[1], c[2], err)
+		}
+	}
+}
+
+func TestGoDocListsEmbeddedFieldsOfConfig(t *testing.T) {
+	t.Parallel()
+	all := declaredTypes{}
+	_, list, found := strings.Cut(all.in(t, ".")["Config"].Doc, "embedded Options:")
+	if !found {
+		t.Fatal("the comment of fold.Config lists no fields of the embedded Options")
+	}
+
+	fields := all.members(t, "runtime", "Options")
+	for _, line := range listedMembers(list) {
+		if !slices.Contains(fields, line) {
+			t.Errorf("the comment of fold.Config lists %q, but runtime.Options has %q", line, fields)
 		}
 	}
 }

@@ -30,7 +30,8 @@ const (
 	fromGo = "go run . 10.0.0.7:80"
 )
 
-// TestFromAGitURL clones the repository, reads a row, and then runs the program of the guide for buf with and without NATS.
+// TestFromAGitURL clones the repository, reads a row, and runs the examples of the package comments. It then runs the
+// program of the guide for buf with and without NATS.
 func TestFromAGitURL(t *testing.T) {
 	testkit.Long(t)
 	t.Parallel()
@@ -40,7 +41,7 @@ func TestFromAGitURL(t *testing.T) {
 	}
 	commitAll(t, origin)
 	steps := firstRow(t, `git clone -q "file://`+origin+`" ../fold`+"\n"+strings.Replace(fromCheckout, `"$FOLD"`, "../fold", 1))
-	play(t, stableDir(t), append(steps, guideSteps(t)...))
+	play(t, stableDir(t), slices.Concat(steps, goDocSteps(t), guideSteps(t)))
 }
 
 // TestFromAPrivateURL checks that the page's settings make Go fetch a commit from another repository, which has no tag.

@@ -38,7 +38,8 @@ func (m *model) emitBuckets() error {
 		out.ImportAlias(string(foldImport), "runtime")
 		taken := m.namesIn(importPath)
 		for _, bucket := range slices.Sorted(maps.Keys(buckets)) {
-			emitBucket(out.Group, bucket, buckets[bucket], taken)
+			variable := emitBucket(out.Group, bucket, buckets[bucket], taken)
+			packageComment(out, f, bucketDoc(bucket, variable, buckets[bucket]))
 		}
 		name := path.Join(path.Dir(f.name), bucketsFile)
 		if err := out.Render(m.plugin.NewGeneratedFile(name, importPath)); err != nil {
@@ -78,7 +79,8 @@ func SchemaName(bucket, goTable string) string {
 	return taken.free(schema.BucketGoName(bucket))
 }
 
-func emitBucket(g *jen.Group, bucket string, tables []*table, taken nameSet) {
+// emitBucket writes the schema of a bucket and its types, and returns the name of the schema.
+func emitBucket(g *jen.Group, bucket string, tables []*table, taken nameSet) string {
 	name := schema.BucketGoName(bucket)
 	variable, all := taken.free(name), taken.free(name+"Tables")
 	var types, fields, values []jen.Code
@@ -108,4 +110,5 @@ func emitBucket(g *jen.Group, bucket string, tables []*table, taken nameSet) {
 			g.Add(t)
 		}
 	})
+	return variable
 }

@@ -47,6 +47,7 @@ func emitFile(plugin *protogen.Plugin, f *file) error {
 	}
 	for _, s := range f.streams {
 		s.functions(out.Group)
+		packageComment(out, f, streamDoc(f, s))
 	}
 	if err := out.Render(plugin.NewGeneratedFile(f.name, f.importPath)); err != nil {
 		return fmt.Errorf("internal error in protoc-gen-fold, please report it: %s: %w", f.name, err)

@@ -41,7 +41,7 @@ func (e *emitter) types(g *jen.Group) {
 		"The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.",
 		"For an apply hook, use fold.Follow and fold.Events with *Desc. There, a nil New means the row is gone.")
 	g.Add(e.id("*Event")).Op("=").Add(e.keyedValue("Event"))
-	e.describe(g, "*Rev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.")
+	e.describe(g, "*Rev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.")
 	g.Add(e.id("*Rev")).Op("=").Add(e.keyed("Rev"))
 	e.describe(g, "*Prefix selects rows by the first parts of their keys; see *All.")
 	g.Add(e.id("*Prefix")).Op("=").Add(e.keyed("Prefix"))

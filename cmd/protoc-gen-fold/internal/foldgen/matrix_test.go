@@ -149,7 +149,7 @@ func checkSize(t *testing.T, name, code string) {
 	}
 	tables += strings.Count(code, "runtime.InTx(")
 	if bound := strings.Count(code, "ReadWriter{"); bound > 0 { // the file of the buckets
-		if lines := strings.Count(code, "\n"); lines > 10+24*bound {
+		if lines := strings.Count(code, "\n"); lines > 10+31*bound {
 			t.Errorf("%s has %d lines for %d tables", name, lines, bound)
 		}
 		return

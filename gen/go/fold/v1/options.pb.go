@@ -1205,7 +1205,7 @@ type Field struct {
 	// Marks a field that a controller writes. fold apply and a table's Plan
 	// neither compare nor change it, and refuse a row that sets it. It may be in
 	// a nested message, but not in a list, a map or a oneof. It cannot be part of
-	// the key, or the owner. See docs/guides/git.md.
+	// the key, or the owner. See docs/guides/controllers.md.
 	//
 	// Default: false.
 	// Changed: SAFE; nodes do not use it.

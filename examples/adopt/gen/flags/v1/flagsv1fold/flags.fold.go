@@ -35,7 +35,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with FlagDesc. There, a nil New means the row is gone.
 	FlagEvent = runtime.Event[FlagKey, *flagsv1.Flag]
-	// FlagRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// FlagRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	FlagRev = runtime.Rev[FlagKey]
 	// FlagPrefix selects rows by the first parts of their keys; see FlagAll.
 	FlagPrefix = runtime.Prefix[FlagKey]
@@ -153,11 +153,14 @@ func (w FlagWriter) Update(ctx context.Context, row *flagsv1.Flag, rev FlagRev) 
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w FlagWriter) Mutate(ctx context.Context, key FlagKey, f func(row *flagsv1.Flag, exists bool) (*flagsv1.Flag, error)) (FlagRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w FlagWriter) Delete(ctx context.Context, key FlagKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }

@@ -35,7 +35,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with DomainDesc. There, a nil New means the row is gone.
 	DomainEvent = runtime.Event[DomainKey, *domainsv1.Domain]
-	// DomainRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// DomainRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	DomainRev = runtime.Rev[DomainKey]
 	// DomainPrefix selects rows by the first parts of their keys; see DomainAll.
 	DomainPrefix = runtime.Prefix[DomainKey]
@@ -73,7 +73,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with CertDesc. There, a nil New means the row is gone.
 	CertEvent = runtime.Event[CertKey, *domainsv1.Cert]
-	// CertRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// CertRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	CertRev = runtime.Rev[CertKey]
 	// CertPrefix selects rows by the first parts of their keys; see CertAll.
 	CertPrefix = runtime.Prefix[CertKey]
@@ -207,11 +207,14 @@ func (w DomainWriter) Update(ctx context.Context, row *domainsv1.Domain, rev Dom
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w DomainWriter) Mutate(ctx context.Context, key DomainKey, f func(row *domainsv1.Domain, exists bool) (*domainsv1.Domain, error)) (DomainRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w DomainWriter) Delete(ctx context.Context, key DomainKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -378,11 +381,14 @@ func (w CertWriter) Update(ctx context.Context, row *domainsv1.Cert, rev CertRev
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w CertWriter) Mutate(ctx context.Context, key CertKey, f func(row *domainsv1.Cert, exists bool) (*domainsv1.Cert, error)) (CertRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w CertWriter) Delete(ctx context.Context, key CertKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }

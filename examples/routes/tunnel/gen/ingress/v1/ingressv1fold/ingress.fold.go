@@ -35,7 +35,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with RouteDesc. There, a nil New means the row is gone.
 	RouteEvent = runtime.Event[RouteKey, *ingressv1.Route]
-	// RouteRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// RouteRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	RouteRev = runtime.Rev[RouteKey]
 	// RoutePrefix selects rows by the first parts of their keys; see RouteAll.
 	RoutePrefix = runtime.Prefix[RouteKey]
@@ -148,11 +148,14 @@ func (w RouteWriter) Update(ctx context.Context, row *ingressv1.Route, rev Route
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w RouteWriter) Mutate(ctx context.Context, key RouteKey, f func(row *ingressv1.Route, exists bool) (*ingressv1.Route, error)) (RouteRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w RouteWriter) Delete(ctx context.Context, key RouteKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }

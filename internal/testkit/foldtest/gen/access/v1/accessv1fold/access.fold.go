@@ -35,7 +35,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with CredentialDesc. There, a nil New means the row is gone.
 	CredentialEvent = runtime.Event[CredentialKey, *accessv1.Credential]
-	// CredentialRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// CredentialRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	CredentialRev = runtime.Rev[CredentialKey]
 	// CredentialPrefix selects rows by the first parts of their keys; see CredentialAll.
 	CredentialPrefix = runtime.Prefix[CredentialKey]
@@ -152,11 +152,14 @@ func (w CredentialWriter) Update(ctx context.Context, row *accessv1.Credential, 
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w CredentialWriter) Mutate(ctx context.Context, key CredentialKey, f func(row *accessv1.Credential, exists bool) (*accessv1.Credential, error)) (CredentialRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w CredentialWriter) Delete(ctx context.Context, key CredentialKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }

@@ -34,7 +34,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with TenantDesc. There, a nil New means the row is gone.
 	TenantEvent = runtime.Event[TenantKey, *adminv1.Tenant]
-	// TenantRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// TenantRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	TenantRev = runtime.Rev[TenantKey]
 	// TenantPrefix selects rows by the first parts of their keys; see TenantAll.
 	TenantPrefix = runtime.Prefix[TenantKey]
@@ -71,7 +71,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with AppDesc. There, a nil New means the row is gone.
 	AppEvent = runtime.Event[AppKey, *adminv1.App]
-	// AppRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// AppRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	AppRev = runtime.Rev[AppKey]
 	// AppPrefix selects rows by the first parts of their keys; see AppAll.
 	AppPrefix = runtime.Prefix[AppKey]
@@ -187,11 +187,14 @@ func (w TenantWriter) Update(ctx context.Context, row *adminv1.Tenant, rev Tenan
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w TenantWriter) Mutate(ctx context.Context, key TenantKey, f func(row *adminv1.Tenant, exists bool) (*adminv1.Tenant, error)) (TenantRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w TenantWriter) Delete(ctx context.Context, key TenantKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -362,11 +365,14 @@ func (w AppWriter) Update(ctx context.Context, row *adminv1.App, rev AppRev) (Ap
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w AppWriter) Mutate(ctx context.Context, key AppKey, f func(row *adminv1.App, exists bool) (*adminv1.App, error)) (AppRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w AppWriter) Delete(ctx context.Context, key AppKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }

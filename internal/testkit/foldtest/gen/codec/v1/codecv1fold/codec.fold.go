@@ -35,7 +35,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with BinaryDesc. There, a nil New means the row is gone.
 	BinaryEvent = runtime.Event[BinaryKey, *codecv1.Binary]
-	// BinaryRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// BinaryRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	BinaryRev = runtime.Rev[BinaryKey]
 	// BinaryPrefix selects rows by the first parts of their keys; see BinaryAll.
 	BinaryPrefix = runtime.Prefix[BinaryKey]
@@ -76,7 +76,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with JsonDesc. There, a nil New means the row is gone.
 	JsonEvent = runtime.Event[JsonKey, *codecv1.Json]
-	// JsonRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// JsonRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	JsonRev = runtime.Rev[JsonKey]
 	// JsonPrefix selects rows by the first parts of their keys; see JsonAll.
 	JsonPrefix = runtime.Prefix[JsonKey]
@@ -117,7 +117,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with JsonFilledDesc. There, a nil New means the row is gone.
 	JsonFilledEvent = runtime.Event[JsonFilledKey, *codecv1.JsonFilled]
-	// JsonFilledRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// JsonFilledRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	JsonFilledRev = runtime.Rev[JsonFilledKey]
 	// JsonFilledPrefix selects rows by the first parts of their keys; see JsonFilledAll.
 	JsonFilledPrefix = runtime.Prefix[JsonFilledKey]
@@ -155,7 +155,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with SharedDesc. There, a nil New means the row is gone.
 	SharedEvent = runtime.Event[SharedKey, *codecv1.Shared]
-	// SharedRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// SharedRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	SharedRev = runtime.Rev[SharedKey]
 	// SharedPrefix selects rows by the first parts of their keys; see SharedAll.
 	SharedPrefix = runtime.Prefix[SharedKey]
@@ -196,7 +196,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with RawBytesDesc. There, a nil New means the row is gone.
 	RawBytesEvent = runtime.Event[RawBytesKey, *codecv1.RawBytes]
-	// RawBytesRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// RawBytesRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	RawBytesRev = runtime.Rev[RawBytesKey]
 	// RawBytesPrefix selects rows by the first parts of their keys; see RawBytesAll.
 	RawBytesPrefix = runtime.Prefix[RawBytesKey]
@@ -234,7 +234,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with RawTextDesc. There, a nil New means the row is gone.
 	RawTextEvent = runtime.Event[RawTextKey, *codecv1.RawText]
-	// RawTextRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// RawTextRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	RawTextRev = runtime.Rev[RawTextKey]
 	// RawTextPrefix selects rows by the first parts of their keys; see RawTextAll.
 	RawTextPrefix = runtime.Prefix[RawTextKey]
@@ -272,7 +272,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with RawOneDesc. There, a nil New means the row is gone.
 	RawOneEvent = runtime.Event[RawOneKey, *codecv1.RawOne]
-	// RawOneRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// RawOneRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	RawOneRev = runtime.Rev[RawOneKey]
 	// RawOnePrefix selects rows by the first parts of their keys; see RawOneAll.
 	RawOnePrefix = runtime.Prefix[RawOneKey]
@@ -310,7 +310,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with AnyRawDesc. There, a nil New means the row is gone.
 	AnyRawEvent = runtime.Event[AnyRawKey, *codecv1.AnyRaw]
-	// AnyRawRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// AnyRawRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	AnyRawRev = runtime.Rev[AnyRawKey]
 	// AnyRawPrefix selects rows by the first parts of their keys; see AnyRawAll.
 	AnyRawPrefix = runtime.Prefix[AnyRawKey]
@@ -348,7 +348,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with AnyJsonDesc. There, a nil New means the row is gone.
 	AnyJsonEvent = runtime.Event[AnyJsonKey, *codecv1.AnyJson]
-	// AnyJsonRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// AnyJsonRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	AnyJsonRev = runtime.Rev[AnyJsonKey]
 	// AnyJsonPrefix selects rows by the first parts of their keys; see AnyJsonAll.
 	AnyJsonPrefix = runtime.Prefix[AnyJsonKey]
@@ -386,7 +386,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with AnyBinaryDesc. There, a nil New means the row is gone.
 	AnyBinaryEvent = runtime.Event[AnyBinaryKey, *codecv1.AnyBinary]
-	// AnyBinaryRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// AnyBinaryRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	AnyBinaryRev = runtime.Rev[AnyBinaryKey]
 	// AnyBinaryPrefix selects rows by the first parts of their keys; see AnyBinaryAll.
 	AnyBinaryPrefix = runtime.Prefix[AnyBinaryKey]
@@ -424,7 +424,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with CheckedDesc. There, a nil New means the row is gone.
 	CheckedEvent = runtime.Event[CheckedKey, *codecv1.Checked]
-	// CheckedRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// CheckedRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	CheckedRev = runtime.Rev[CheckedKey]
 	// CheckedPrefix selects rows by the first parts of their keys; see CheckedAll.
 	CheckedPrefix = runtime.Prefix[CheckedKey]
@@ -462,7 +462,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with CheckedFilledDesc. There, a nil New means the row is gone.
 	CheckedFilledEvent = runtime.Event[CheckedFilledKey, *codecv1.CheckedFilled]
-	// CheckedFilledRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// CheckedFilledRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	CheckedFilledRev = runtime.Rev[CheckedFilledKey]
 	// CheckedFilledPrefix selects rows by the first parts of their keys; see CheckedFilledAll.
 	CheckedFilledPrefix = runtime.Prefix[CheckedFilledKey]
@@ -500,7 +500,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with CheckedHaltDesc. There, a nil New means the row is gone.
 	CheckedHaltEvent = runtime.Event[CheckedHaltKey, *codecv1.CheckedHalt]
-	// CheckedHaltRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// CheckedHaltRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	CheckedHaltRev = runtime.Rev[CheckedHaltKey]
 	// CheckedHaltPrefix selects rows by the first parts of their keys; see CheckedHaltAll.
 	CheckedHaltPrefix = runtime.Prefix[CheckedHaltKey]
@@ -661,11 +661,14 @@ func (w BinaryWriter) Update(ctx context.Context, row *codecv1.Binary, rev Binar
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w BinaryWriter) Mutate(ctx context.Context, key BinaryKey, f func(row *codecv1.Binary, exists bool) (*codecv1.Binary, error)) (BinaryRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w BinaryWriter) Delete(ctx context.Context, key BinaryKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -817,11 +820,14 @@ func (w JsonWriter) Update(ctx context.Context, row *codecv1.Json, rev JsonRev) 
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w JsonWriter) Mutate(ctx context.Context, key JsonKey, f func(row *codecv1.Json, exists bool) (*codecv1.Json, error)) (JsonRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w JsonWriter) Delete(ctx context.Context, key JsonKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -978,11 +984,14 @@ func (w JsonFilledWriter) Update(ctx context.Context, row *codecv1.JsonFilled, r
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w JsonFilledWriter) Mutate(ctx context.Context, key JsonFilledKey, f func(row *codecv1.JsonFilled, exists bool) (*codecv1.JsonFilled, error)) (JsonFilledRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w JsonFilledWriter) Delete(ctx context.Context, key JsonFilledKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -1137,11 +1146,14 @@ func (w SharedWriter) Update(ctx context.Context, row *codecv1.Shared, rev Share
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w SharedWriter) Mutate(ctx context.Context, key SharedKey, f func(row *codecv1.Shared, exists bool) (*codecv1.Shared, error)) (SharedRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w SharedWriter) Delete(ctx context.Context, key SharedKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -1293,11 +1305,14 @@ func (w RawBytesWriter) Update(ctx context.Context, row *codecv1.RawBytes, rev R
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w RawBytesWriter) Mutate(ctx context.Context, key RawBytesKey, f func(row *codecv1.RawBytes, exists bool) (*codecv1.RawBytes, error)) (RawBytesRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w RawBytesWriter) Delete(ctx context.Context, key RawBytesKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -1445,11 +1460,14 @@ func (w RawTextWriter) UpdateAt(ctx context.Context, key RawTextKey, row *codecv
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w RawTextWriter) Mutate(ctx context.Context, key RawTextKey, f func(row *codecv1.RawText, exists bool) (*codecv1.RawText, error)) (RawTextRev, error) {
 	return w.KeyedWriter.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w RawTextWriter) Delete(ctx context.Context, key RawTextKey, opts ...runtime.DeleteOption) error {
 	return w.KeyedWriter.Delete(ctx, key, opts...)
 }
@@ -1600,11 +1618,14 @@ func (w RawOneWriter) Update(ctx context.Context, row *codecv1.RawOne, rev RawOn
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w RawOneWriter) Mutate(ctx context.Context, key RawOneKey, f func(row *codecv1.RawOne, exists bool) (*codecv1.RawOne, error)) (RawOneRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w RawOneWriter) Delete(ctx context.Context, key RawOneKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -1753,11 +1774,14 @@ func (w AnyRawWriter) Update(ctx context.Context, row *codecv1.AnyRaw, rev AnyRa
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w AnyRawWriter) Mutate(ctx context.Context, key AnyRawKey, f func(row *codecv1.AnyRaw, exists bool) (*codecv1.AnyRaw, error)) (AnyRawRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w AnyRawWriter) Delete(ctx context.Context, key AnyRawKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -1906,11 +1930,14 @@ func (w AnyJsonWriter) Update(ctx context.Context, row *codecv1.AnyJson, rev Any
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w AnyJsonWriter) Mutate(ctx context.Context, key AnyJsonKey, f func(row *codecv1.AnyJson, exists bool) (*codecv1.AnyJson, error)) (AnyJsonRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w AnyJsonWriter) Delete(ctx context.Context, key AnyJsonKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -2059,11 +2086,14 @@ func (w AnyBinaryWriter) Update(ctx context.Context, row *codecv1.AnyBinary, rev
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w AnyBinaryWriter) Mutate(ctx context.Context, key AnyBinaryKey, f func(row *codecv1.AnyBinary, exists bool) (*codecv1.AnyBinary, error)) (AnyBinaryRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w AnyBinaryWriter) Delete(ctx context.Context, key AnyBinaryKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -2218,11 +2248,14 @@ func (w CheckedWriter) Update(ctx context.Context, row *codecv1.Checked, rev Che
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w CheckedWriter) Mutate(ctx context.Context, key CheckedKey, f func(row *codecv1.Checked, exists bool) (*codecv1.Checked, error)) (CheckedRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w CheckedWriter) Delete(ctx context.Context, key CheckedKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -2375,11 +2408,14 @@ func (w CheckedFilledWriter) Update(ctx context.Context, row *codecv1.CheckedFil
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w CheckedFilledWriter) Mutate(ctx context.Context, key CheckedFilledKey, f func(row *codecv1.CheckedFilled, exists bool) (*codecv1.CheckedFilled, error)) (CheckedFilledRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w CheckedFilledWriter) Delete(ctx context.Context, key CheckedFilledKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -2540,11 +2576,14 @@ func (w CheckedHaltWriter) Update(ctx context.Context, row *codecv1.CheckedHalt,
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w CheckedHaltWriter) Mutate(ctx context.Context, key CheckedHaltKey, f func(row *codecv1.CheckedHalt, exists bool) (*codecv1.CheckedHalt, error)) (CheckedHaltRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w CheckedHaltWriter) Delete(ctx context.Context, key CheckedHaltKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }

@@ -34,7 +34,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with StepOneDesc. There, a nil New means the row is gone.
 	StepOneEvent = runtime.Event[StepOneKey, *codecv1.StepOne]
-	// StepOneRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// StepOneRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	StepOneRev = runtime.Rev[StepOneKey]
 	// StepOnePrefix selects rows by the first parts of their keys; see StepOneAll.
 	StepOnePrefix = runtime.Prefix[StepOneKey]
@@ -71,7 +71,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with StepTwoDesc. There, a nil New means the row is gone.
 	StepTwoEvent = runtime.Event[StepTwoKey, *codecv1.StepTwo]
-	// StepTwoRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// StepTwoRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	StepTwoRev = runtime.Rev[StepTwoKey]
 	// StepTwoPrefix selects rows by the first parts of their keys; see StepTwoAll.
 	StepTwoPrefix = runtime.Prefix[StepTwoKey]
@@ -108,7 +108,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with StepThreeDesc. There, a nil New means the row is gone.
 	StepThreeEvent = runtime.Event[StepThreeKey, *codecv1.StepThree]
-	// StepThreeRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// StepThreeRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	StepThreeRev = runtime.Rev[StepThreeKey]
 	// StepThreePrefix selects rows by the first parts of their keys; see StepThreeAll.
 	StepThreePrefix = runtime.Prefix[StepThreeKey]
@@ -145,7 +145,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with StepFourDesc. There, a nil New means the row is gone.
 	StepFourEvent = runtime.Event[StepFourKey, *codecv1.StepFour]
-	// StepFourRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// StepFourRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	StepFourRev = runtime.Rev[StepFourKey]
 	// StepFourPrefix selects rows by the first parts of their keys; see StepFourAll.
 	StepFourPrefix = runtime.Prefix[StepFourKey]
@@ -267,11 +267,14 @@ func (w StepOneWriter) Update(ctx context.Context, row *codecv1.StepOne, rev Ste
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w StepOneWriter) Mutate(ctx context.Context, key StepOneKey, f func(row *codecv1.StepOne, exists bool) (*codecv1.StepOne, error)) (StepOneRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w StepOneWriter) Delete(ctx context.Context, key StepOneKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -420,11 +423,14 @@ func (w StepTwoWriter) Update(ctx context.Context, row *codecv1.StepTwo, rev Ste
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w StepTwoWriter) Mutate(ctx context.Context, key StepTwoKey, f func(row *codecv1.StepTwo, exists bool) (*codecv1.StepTwo, error)) (StepTwoRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w StepTwoWriter) Delete(ctx context.Context, key StepTwoKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -573,11 +579,14 @@ func (w StepThreeWriter) Update(ctx context.Context, row *codecv1.StepThree, rev
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w StepThreeWriter) Mutate(ctx context.Context, key StepThreeKey, f func(row *codecv1.StepThree, exists bool) (*codecv1.StepThree, error)) (StepThreeRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w StepThreeWriter) Delete(ctx context.Context, key StepThreeKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -732,11 +741,14 @@ func (w StepFourWriter) Update(ctx context.Context, row *codecv1.StepFour, rev S
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w StepFourWriter) Mutate(ctx context.Context, key StepFourKey, f func(row *codecv1.StepFour, exists bool) (*codecv1.StepFour, error)) (StepFourRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w StepFourWriter) Delete(ctx context.Context, key StepFourKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }

@@ -35,7 +35,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with RouteDesc. There, a nil New means the row is gone.
 	RouteEvent = runtime.Event[RouteKey, *foldtestv1.Route]
-	// RouteRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// RouteRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	RouteRev = runtime.Rev[RouteKey]
 	// RoutePrefix selects rows by the first parts of their keys; see RouteAll.
 	RoutePrefix = runtime.Prefix[RouteKey]
@@ -73,7 +73,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with RouteMetaDesc. There, a nil New means the row is gone.
 	RouteMetaEvent = runtime.Event[RouteMetaKey, *foldtestv1.RouteMeta]
-	// RouteMetaRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// RouteMetaRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	RouteMetaRev = runtime.Rev[RouteMetaKey]
 	// RouteMetaPrefix selects rows by the first parts of their keys; see RouteMetaAll.
 	RouteMetaPrefix = runtime.Prefix[RouteMetaKey]
@@ -111,7 +111,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with SettingsDesc. There, a nil New means the row is gone.
 	SettingsEvent = runtime.Event[SettingsKey, *foldtestv1.Settings]
-	// SettingsRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// SettingsRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	SettingsRev = runtime.Rev[SettingsKey]
 	// SettingsPrefix selects rows by the first parts of their keys; see SettingsAll.
 	SettingsPrefix = runtime.Prefix[SettingsKey]
@@ -152,7 +152,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with SessionDesc. There, a nil New means the row is gone.
 	SessionEvent = runtime.Event[SessionKey, *foldtestv1.Session]
-	// SessionRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// SessionRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	SessionRev = runtime.Rev[SessionKey]
 	// SessionPrefix selects rows by the first parts of their keys; see SessionAll.
 	SessionPrefix = runtime.Prefix[SessionKey]
@@ -190,7 +190,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with DroppedDesc. There, a nil New means the row is gone.
 	DroppedEvent = runtime.Event[DroppedKey, *foldtestv1.Dropped]
-	// DroppedRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// DroppedRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	DroppedRev = runtime.Rev[DroppedKey]
 	// DroppedPrefix selects rows by the first parts of their keys; see DroppedAll.
 	DroppedPrefix = runtime.Prefix[DroppedKey]
@@ -228,7 +228,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with HaltedDesc. There, a nil New means the row is gone.
 	HaltedEvent = runtime.Event[HaltedKey, *foldtestv1.Halted]
-	// HaltedRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// HaltedRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	HaltedRev = runtime.Rev[HaltedKey]
 	// HaltedPrefix selects rows by the first parts of their keys; see HaltedAll.
 	HaltedPrefix = runtime.Prefix[HaltedKey]
@@ -266,7 +266,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with DocDesc. There, a nil New means the row is gone.
 	DocEvent = runtime.Event[DocKey, *foldtestv1.Doc]
-	// DocRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// DocRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	DocRev = runtime.Rev[DocKey]
 	// DocPrefix selects rows by the first parts of their keys; see DocAll.
 	DocPrefix = runtime.Prefix[DocKey]
@@ -304,7 +304,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with UnsetDesc. There, a nil New means the row is gone.
 	UnsetEvent = runtime.Event[UnsetKey, *foldtestv1.Unset]
-	// UnsetRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// UnsetRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	UnsetRev = runtime.Rev[UnsetKey]
 	// UnsetPrefix selects rows by the first parts of their keys; see UnsetAll.
 	UnsetPrefix = runtime.Prefix[UnsetKey]
@@ -342,7 +342,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with ForeignDesc. There, a nil New means the row is gone.
 	ForeignEvent = runtime.Event[ForeignKey, *foldtestv1.Foreign]
-	// ForeignRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// ForeignRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	ForeignRev = runtime.Rev[ForeignKey]
 	// ForeignPrefix selects rows by the first parts of their keys; see ForeignAll.
 	ForeignPrefix = runtime.Prefix[ForeignKey]
@@ -380,7 +380,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with OverlappingDesc. There, a nil New means the row is gone.
 	OverlappingEvent = runtime.Event[OverlappingKey, *foldtestv1.Overlapping]
-	// OverlappingRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// OverlappingRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	OverlappingRev = runtime.Rev[OverlappingKey]
 	// OverlappingPrefix selects rows by the first parts of their keys; see OverlappingAll.
 	OverlappingPrefix = runtime.Prefix[OverlappingKey]
@@ -525,11 +525,14 @@ func (w RouteWriter) Update(ctx context.Context, row *foldtestv1.Route, rev Rout
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w RouteWriter) Mutate(ctx context.Context, key RouteKey, f func(row *foldtestv1.Route, exists bool) (*foldtestv1.Route, error)) (RouteRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w RouteWriter) Delete(ctx context.Context, key RouteKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -685,11 +688,14 @@ func (w RouteMetaWriter) Update(ctx context.Context, row *foldtestv1.RouteMeta, 
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w RouteMetaWriter) Mutate(ctx context.Context, key RouteMetaKey, f func(row *foldtestv1.RouteMeta, exists bool) (*foldtestv1.RouteMeta, error)) (RouteMetaRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w RouteMetaWriter) Delete(ctx context.Context, key RouteMetaKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -844,11 +850,14 @@ func (w SettingsWriter) Update(ctx context.Context, row *foldtestv1.Settings, re
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w SettingsWriter) Mutate(ctx context.Context, key SettingsKey, f func(row *foldtestv1.Settings, exists bool) (*foldtestv1.Settings, error)) (SettingsRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w SettingsWriter) Delete(ctx context.Context, key SettingsKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -1006,11 +1015,14 @@ func (w SessionWriter) Update(ctx context.Context, row *foldtestv1.Session, rev 
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w SessionWriter) Mutate(ctx context.Context, key SessionKey, f func(row *foldtestv1.Session, exists bool) (*foldtestv1.Session, error)) (SessionRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w SessionWriter) Delete(ctx context.Context, key SessionKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -1161,11 +1173,14 @@ func (w DroppedWriter) Update(ctx context.Context, row *foldtestv1.Dropped, rev 
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w DroppedWriter) Mutate(ctx context.Context, key DroppedKey, f func(row *foldtestv1.Dropped, exists bool) (*foldtestv1.Dropped, error)) (DroppedRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w DroppedWriter) Delete(ctx context.Context, key DroppedKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -1316,11 +1331,14 @@ func (w HaltedWriter) Update(ctx context.Context, row *foldtestv1.Halted, rev Ha
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w HaltedWriter) Mutate(ctx context.Context, key HaltedKey, f func(row *foldtestv1.Halted, exists bool) (*foldtestv1.Halted, error)) (HaltedRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w HaltedWriter) Delete(ctx context.Context, key HaltedKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -1475,11 +1493,14 @@ func (w DocWriter) Update(ctx context.Context, row *foldtestv1.Doc, rev DocRev) 
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w DocWriter) Mutate(ctx context.Context, key DocKey, f func(row *foldtestv1.Doc, exists bool) (*foldtestv1.Doc, error)) (DocRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w DocWriter) Delete(ctx context.Context, key DocKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -1629,11 +1650,14 @@ func (w UnsetWriter) Update(ctx context.Context, row *foldtestv1.Unset, rev Unse
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w UnsetWriter) Mutate(ctx context.Context, key UnsetKey, f func(row *foldtestv1.Unset, exists bool) (*foldtestv1.Unset, error)) (UnsetRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w UnsetWriter) Delete(ctx context.Context, key UnsetKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -1782,11 +1806,14 @@ func (w ForeignWriter) Update(ctx context.Context, row *foldtestv1.Foreign, rev 
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w ForeignWriter) Mutate(ctx context.Context, key ForeignKey, f func(row *foldtestv1.Foreign, exists bool) (*foldtestv1.Foreign, error)) (ForeignRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w ForeignWriter) Delete(ctx context.Context, key ForeignKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -1944,11 +1971,14 @@ func (w OverlappingWriter) Update(ctx context.Context, row *foldtestv1.Overlappi
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w OverlappingWriter) Mutate(ctx context.Context, key OverlappingKey, f func(row *foldtestv1.Overlapping, exists bool) (*foldtestv1.Overlapping, error)) (OverlappingRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w OverlappingWriter) Delete(ctx context.Context, key OverlappingKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }

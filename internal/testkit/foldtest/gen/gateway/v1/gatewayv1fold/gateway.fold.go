@@ -35,7 +35,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with RuleDesc. There, a nil New means the row is gone.
 	RuleEvent = runtime.Event[RuleKey, *gatewayv1.Rule]
-	// RuleRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// RuleRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	RuleRev = runtime.Rev[RuleKey]
 	// RulePrefix selects rows by the first parts of their keys; see RuleAll.
 	RulePrefix = runtime.Prefix[RuleKey]
@@ -73,7 +73,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with TunnelDesc. There, a nil New means the row is gone.
 	TunnelEvent = runtime.Event[TunnelKey, *gatewayv1.Tunnel]
-	// TunnelRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// TunnelRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	TunnelRev = runtime.Rev[TunnelKey]
 	// TunnelPrefix selects rows by the first parts of their keys; see TunnelAll.
 	TunnelPrefix = runtime.Prefix[TunnelKey]
@@ -111,7 +111,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with ClaimDesc. There, a nil New means the row is gone.
 	ClaimEvent = runtime.Event[ClaimKey, *gatewayv1.Claim]
-	// ClaimRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// ClaimRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	ClaimRev = runtime.Rev[ClaimKey]
 	// ClaimPrefix selects rows by the first parts of their keys; see ClaimAll.
 	ClaimPrefix = runtime.Prefix[ClaimKey]
@@ -235,11 +235,14 @@ func (w RuleWriter) Update(ctx context.Context, row *gatewayv1.Rule, rev RuleRev
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w RuleWriter) Mutate(ctx context.Context, key RuleKey, f func(row *gatewayv1.Rule, exists bool) (*gatewayv1.Rule, error)) (RuleRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w RuleWriter) Delete(ctx context.Context, key RuleKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -393,11 +396,14 @@ func (w TunnelWriter) Update(ctx context.Context, row *gatewayv1.Tunnel, rev Tun
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w TunnelWriter) Mutate(ctx context.Context, key TunnelKey, f func(row *gatewayv1.Tunnel, exists bool) (*gatewayv1.Tunnel, error)) (TunnelRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w TunnelWriter) Delete(ctx context.Context, key TunnelKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -546,11 +552,14 @@ func (w ClaimWriter) Update(ctx context.Context, row *gatewayv1.Claim, rev Claim
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w ClaimWriter) Mutate(ctx context.Context, key ClaimKey, f func(row *gatewayv1.Claim, exists bool) (*gatewayv1.Claim, error)) (ClaimRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w ClaimWriter) Delete(ctx context.Context, key ClaimKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }

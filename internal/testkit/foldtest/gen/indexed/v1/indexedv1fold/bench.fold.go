@@ -34,7 +34,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with RouteOneDesc. There, a nil New means the row is gone.
 	RouteOneEvent = runtime.Event[RouteOneKey, *indexedv1.RouteOne]
-	// RouteOneRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// RouteOneRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	RouteOneRev = runtime.Rev[RouteOneKey]
 	// RouteOnePrefix selects rows by the first parts of their keys; see RouteOneAll.
 	RouteOnePrefix = runtime.Prefix[RouteOneKey]
@@ -71,7 +71,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with RouteThreeDesc. There, a nil New means the row is gone.
 	RouteThreeEvent = runtime.Event[RouteThreeKey, *indexedv1.RouteThree]
-	// RouteThreeRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// RouteThreeRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	RouteThreeRev = runtime.Rev[RouteThreeKey]
 	// RouteThreePrefix selects rows by the first parts of their keys; see RouteThreeAll.
 	RouteThreePrefix = runtime.Prefix[RouteThreeKey]
@@ -209,11 +209,14 @@ func (w RouteOneWriter) Update(ctx context.Context, row *indexedv1.RouteOne, rev
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w RouteOneWriter) Mutate(ctx context.Context, key RouteOneKey, f func(row *indexedv1.RouteOne, exists bool) (*indexedv1.RouteOne, error)) (RouteOneRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w RouteOneWriter) Delete(ctx context.Context, key RouteOneKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -432,11 +435,14 @@ func (w RouteThreeWriter) Update(ctx context.Context, row *indexedv1.RouteThree,
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w RouteThreeWriter) Mutate(ctx context.Context, key RouteThreeKey, f func(row *indexedv1.RouteThree, exists bool) (*indexedv1.RouteThree, error)) (RouteThreeRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w RouteThreeWriter) Delete(ctx context.Context, key RouteThreeKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }

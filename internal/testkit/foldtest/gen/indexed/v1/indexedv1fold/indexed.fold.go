@@ -35,7 +35,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with HostDesc. There, a nil New means the row is gone.
 	HostEvent = runtime.Event[HostKey, *indexedv1.Host]
-	// HostRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// HostRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	HostRev = runtime.Rev[HostKey]
 	// HostPrefix selects rows by the first parts of their keys; see HostAll.
 	HostPrefix = runtime.Prefix[HostKey]
@@ -73,7 +73,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with HostNoteDesc. There, a nil New means the row is gone.
 	HostNoteEvent = runtime.Event[HostNoteKey, *indexedv1.HostNote]
-	// HostNoteRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// HostNoteRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	HostNoteRev = runtime.Rev[HostNoteKey]
 	// HostNotePrefix selects rows by the first parts of their keys; see HostNoteAll.
 	HostNotePrefix = runtime.Prefix[HostNoteKey]
@@ -111,7 +111,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with TaggedDesc. There, a nil New means the row is gone.
 	TaggedEvent = runtime.Event[TaggedKey, *indexedv1.Tagged]
-	// TaggedRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// TaggedRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	TaggedRev = runtime.Rev[TaggedKey]
 	// TaggedPrefix selects rows by the first parts of their keys; see TaggedAll.
 	TaggedPrefix = runtime.Prefix[TaggedKey]
@@ -153,7 +153,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with LeaseDesc. There, a nil New means the row is gone.
 	LeaseEvent = runtime.Event[LeaseKey, *indexedv1.Lease]
-	// LeaseRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// LeaseRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	LeaseRev = runtime.Rev[LeaseKey]
 	// LeasePrefix selects rows by the first parts of their keys; see LeaseAll.
 	LeasePrefix = runtime.Prefix[LeaseKey]
@@ -191,7 +191,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with ModeDesc. There, a nil New means the row is gone.
 	ModeEvent = runtime.Event[ModeKey, *indexedv1.Mode]
-	// ModeRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// ModeRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	ModeRev = runtime.Rev[ModeKey]
 	// ModePrefix selects rows by the first parts of their keys; see ModeAll.
 	ModePrefix = runtime.Prefix[ModeKey]
@@ -229,7 +229,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with PlainDesc. There, a nil New means the row is gone.
 	PlainEvent = runtime.Event[PlainKey, *indexedv1.Plain]
-	// PlainRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// PlainRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	PlainRev = runtime.Rev[PlainKey]
 	// PlainPrefix selects rows by the first parts of their keys; see PlainAll.
 	PlainPrefix = runtime.Prefix[PlainKey]
@@ -267,7 +267,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with DocDesc. There, a nil New means the row is gone.
 	DocEvent = runtime.Event[DocKey, *indexedv1.Doc]
-	// DocRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// DocRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	DocRev = runtime.Rev[DocKey]
 	// DocPrefix selects rows by the first parts of their keys; see DocAll.
 	DocPrefix = runtime.Prefix[DocKey]
@@ -305,7 +305,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with BlobDesc. There, a nil New means the row is gone.
 	BlobEvent = runtime.Event[BlobKey, *indexedv1.Blob]
-	// BlobRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// BlobRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	BlobRev = runtime.Rev[BlobKey]
 	// BlobPrefix selects rows by the first parts of their keys; see BlobAll.
 	BlobPrefix = runtime.Prefix[BlobKey]
@@ -559,11 +559,14 @@ func (w HostWriter) Update(ctx context.Context, row *indexedv1.Host, rev HostRev
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w HostWriter) Mutate(ctx context.Context, key HostKey, f func(row *indexedv1.Host, exists bool) (*indexedv1.Host, error)) (HostRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w HostWriter) Delete(ctx context.Context, key HostKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -734,11 +737,14 @@ func (w HostNoteWriter) Update(ctx context.Context, row *indexedv1.HostNote, rev
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w HostNoteWriter) Mutate(ctx context.Context, key HostNoteKey, f func(row *indexedv1.HostNote, exists bool) (*indexedv1.HostNote, error)) (HostNoteRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w HostNoteWriter) Delete(ctx context.Context, key HostNoteKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -931,11 +937,14 @@ func (w TaggedWriter) Update(ctx context.Context, row *indexedv1.Tagged, rev Tag
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w TaggedWriter) Mutate(ctx context.Context, key TaggedKey, f func(row *indexedv1.Tagged, exists bool) (*indexedv1.Tagged, error)) (TaggedRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w TaggedWriter) Delete(ctx context.Context, key TaggedKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -1156,11 +1165,14 @@ func (w LeaseWriter) Update(ctx context.Context, row *indexedv1.Lease, rev Lease
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w LeaseWriter) Mutate(ctx context.Context, key LeaseKey, f func(row *indexedv1.Lease, exists bool) (*indexedv1.Lease, error)) (LeaseRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w LeaseWriter) Delete(ctx context.Context, key LeaseKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -1328,11 +1340,14 @@ func (w ModeWriter) Update(ctx context.Context, row *indexedv1.Mode, rev ModeRev
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w ModeWriter) Mutate(ctx context.Context, key ModeKey, f func(row *indexedv1.Mode, exists bool) (*indexedv1.Mode, error)) (ModeRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w ModeWriter) Delete(ctx context.Context, key ModeKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -1481,11 +1496,14 @@ func (w PlainWriter) Update(ctx context.Context, row *indexedv1.Plain, rev Plain
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w PlainWriter) Mutate(ctx context.Context, key PlainKey, f func(row *indexedv1.Plain, exists bool) (*indexedv1.Plain, error)) (PlainRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w PlainWriter) Delete(ctx context.Context, key PlainKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -1670,11 +1688,14 @@ func (w DocWriter) Update(ctx context.Context, row *indexedv1.Doc, rev DocRev) (
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w DocWriter) Mutate(ctx context.Context, key DocKey, f func(row *indexedv1.Doc, exists bool) (*indexedv1.Doc, error)) (DocRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w DocWriter) Delete(ctx context.Context, key DocKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -1829,11 +1850,14 @@ func (w BlobWriter) UpdateAt(ctx context.Context, key BlobKey, row *indexedv1.Bl
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w BlobWriter) Mutate(ctx context.Context, key BlobKey, f func(row *indexedv1.Blob, exists bool) (*indexedv1.Blob, error)) (BlobRev, error) {
 	return w.KeyedWriter.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w BlobWriter) Delete(ctx context.Context, key BlobKey, opts ...runtime.DeleteOption) error {
 	return w.KeyedWriter.Delete(ctx, key, opts...)
 }

@@ -35,7 +35,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with LegacyDesc. There, a nil New means the row is gone.
 	LegacyEvent = runtime.Event[LegacyKey, *indexedv1.Legacy]
-	// LegacyRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// LegacyRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	LegacyRev = runtime.Rev[LegacyKey]
 	// LegacyPrefix selects rows by the first parts of their keys; see LegacyAll.
 	LegacyPrefix = runtime.Prefix[LegacyKey]
@@ -199,11 +199,14 @@ func (w LegacyWriter) UpdateAt(ctx context.Context, key LegacyKey, row *indexedv
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w LegacyWriter) Mutate(ctx context.Context, key LegacyKey, f func(row *indexedv1.Legacy, exists bool) (*indexedv1.Legacy, error)) (LegacyRev, error) {
 	return w.KeyedWriter.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w LegacyWriter) Delete(ctx context.Context, key LegacyKey, opts ...runtime.DeleteOption) error {
 	return w.KeyedWriter.Delete(ctx, key, opts...)
 }

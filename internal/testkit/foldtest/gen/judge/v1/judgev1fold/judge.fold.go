@@ -35,7 +35,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with TextsDesc. There, a nil New means the row is gone.
 	TextsEvent = runtime.Event[TextsKey, *judgev1.Texts]
-	// TextsRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// TextsRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	TextsRev = runtime.Rev[TextsKey]
 	// TextsPrefix selects rows by the first parts of their keys; see TextsAll.
 	TextsPrefix = runtime.Prefix[TextsKey]
@@ -73,7 +73,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with FilledTextsDesc. There, a nil New means the row is gone.
 	FilledTextsEvent = runtime.Event[FilledTextsKey, *judgev1.FilledTexts]
-	// FilledTextsRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// FilledTextsRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	FilledTextsRev = runtime.Rev[FilledTextsKey]
 	// FilledTextsPrefix selects rows by the first parts of their keys; see FilledTextsAll.
 	FilledTextsPrefix = runtime.Prefix[FilledTextsKey]
@@ -111,7 +111,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with FilledHexDesc. There, a nil New means the row is gone.
 	FilledHexEvent = runtime.Event[FilledHexKey, *judgev1.FilledHex]
-	// FilledHexRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// FilledHexRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	FilledHexRev = runtime.Rev[FilledHexKey]
 	// FilledHexPrefix selects rows by the first parts of their keys; see FilledHexAll.
 	FilledHexPrefix = runtime.Prefix[FilledHexKey]
@@ -158,7 +158,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with NumbersDesc. There, a nil New means the row is gone.
 	NumbersEvent = runtime.Event[NumbersKey, *judgev1.Numbers]
-	// NumbersRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// NumbersRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	NumbersRev = runtime.Rev[NumbersKey]
 	// NumbersPrefix selects rows by the first parts of their keys; see NumbersAll.
 	NumbersPrefix = runtime.Prefix[NumbersKey]
@@ -323,11 +323,14 @@ func (w TextsWriter) Update(ctx context.Context, row *judgev1.Texts, rev TextsRe
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w TextsWriter) Mutate(ctx context.Context, key TextsKey, f func(row *judgev1.Texts, exists bool) (*judgev1.Texts, error)) (TextsRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w TextsWriter) Delete(ctx context.Context, key TextsKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -520,11 +523,14 @@ func (w FilledTextsWriter) Update(ctx context.Context, row *judgev1.FilledTexts,
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w FilledTextsWriter) Mutate(ctx context.Context, key FilledTextsKey, f func(row *judgev1.FilledTexts, exists bool) (*judgev1.FilledTexts, error)) (FilledTextsRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w FilledTextsWriter) Delete(ctx context.Context, key FilledTextsKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -681,11 +687,14 @@ func (w FilledHexWriter) Update(ctx context.Context, row *judgev1.FilledHex, rev
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w FilledHexWriter) Mutate(ctx context.Context, key FilledHexKey, f func(row *judgev1.FilledHex, exists bool) (*judgev1.FilledHex, error)) (FilledHexRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w FilledHexWriter) Delete(ctx context.Context, key FilledHexKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -882,11 +891,14 @@ func (w NumbersWriter) Update(ctx context.Context, row *judgev1.Numbers, rev Num
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w NumbersWriter) Mutate(ctx context.Context, key NumbersKey, f func(row *judgev1.Numbers, exists bool) (*judgev1.Numbers, error)) (NumbersRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w NumbersWriter) Delete(ctx context.Context, key NumbersKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }

@@ -39,7 +39,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with TimesDesc. There, a nil New means the row is gone.
 	TimesEvent = runtime.Event[TimesKey, *judgev1.Times]
-	// TimesRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// TimesRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	TimesRev = runtime.Rev[TimesKey]
 	// TimesPrefix selects rows by the first parts of their keys; see TimesAll.
 	TimesPrefix = runtime.Prefix[TimesKey]
@@ -77,7 +77,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with UuidsDesc. There, a nil New means the row is gone.
 	UuidsEvent = runtime.Event[UuidsKey, *judgev1.Uuids]
-	// UuidsRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// UuidsRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	UuidsRev = runtime.Rev[UuidsKey]
 	// UuidsPrefix selects rows by the first parts of their keys; see UuidsAll.
 	UuidsPrefix = runtime.Prefix[UuidsKey]
@@ -122,7 +122,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with PlainDesc. There, a nil New means the row is gone.
 	PlainEvent = runtime.Event[PlainKey, *judgev1.Plain]
-	// PlainRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// PlainRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	PlainRev = runtime.Rev[PlainKey]
 	// PlainPrefix selects rows by the first parts of their keys; see PlainAll.
 	PlainPrefix = runtime.Prefix[PlainKey]
@@ -166,7 +166,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with FilledKeysDesc. There, a nil New means the row is gone.
 	FilledKeysEvent = runtime.Event[FilledKeysKey, *judgev1.FilledKeys]
-	// FilledKeysRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// FilledKeysRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	FilledKeysRev = runtime.Rev[FilledKeysKey]
 	// FilledKeysPrefix selects rows by the first parts of their keys; see FilledKeysAll.
 	FilledKeysPrefix = runtime.Prefix[FilledKeysKey]
@@ -208,7 +208,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with LeasesDesc. There, a nil New means the row is gone.
 	LeasesEvent = runtime.Event[LeasesKey, *judgev1.Leases]
-	// LeasesRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// LeasesRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	LeasesRev = runtime.Rev[LeasesKey]
 	// LeasesPrefix selects rows by the first parts of their keys; see LeasesAll.
 	LeasesPrefix = runtime.Prefix[LeasesKey]
@@ -246,7 +246,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with FilledLeasesDesc. There, a nil New means the row is gone.
 	FilledLeasesEvent = runtime.Event[FilledLeasesKey, *judgev1.FilledLeases]
-	// FilledLeasesRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// FilledLeasesRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	FilledLeasesRev = runtime.Rev[FilledLeasesKey]
 	// FilledLeasesPrefix selects rows by the first parts of their keys; see FilledLeasesAll.
 	FilledLeasesPrefix = runtime.Prefix[FilledLeasesKey]
@@ -284,7 +284,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with KeyOnlyDesc. There, a nil New means the row is gone.
 	KeyOnlyEvent = runtime.Event[KeyOnlyKey, *judgev1.KeyOnly]
-	// KeyOnlyRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// KeyOnlyRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	KeyOnlyRev = runtime.Rev[KeyOnlyKey]
 	// KeyOnlyPrefix selects rows by the first parts of their keys; see KeyOnlyAll.
 	KeyOnlyPrefix = runtime.Prefix[KeyOnlyKey]
@@ -451,11 +451,14 @@ func (w TimesWriter) Update(ctx context.Context, row *judgev1.Times, rev TimesRe
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w TimesWriter) Mutate(ctx context.Context, key TimesKey, f func(row *judgev1.Times, exists bool) (*judgev1.Times, error)) (TimesRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w TimesWriter) Delete(ctx context.Context, key TimesKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -612,11 +615,14 @@ func (w UuidsWriter) Update(ctx context.Context, row *judgev1.Uuids, rev UuidsRe
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w UuidsWriter) Mutate(ctx context.Context, key UuidsKey, f func(row *judgev1.Uuids, exists bool) (*judgev1.Uuids, error)) (UuidsRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w UuidsWriter) Delete(ctx context.Context, key UuidsKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -791,11 +797,14 @@ func (w PlainWriter) Update(ctx context.Context, row *judgev1.Plain, rev PlainRe
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w PlainWriter) Mutate(ctx context.Context, key PlainKey, f func(row *judgev1.Plain, exists bool) (*judgev1.Plain, error)) (PlainRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w PlainWriter) Delete(ctx context.Context, key PlainKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -981,11 +990,14 @@ func (w FilledKeysWriter) Update(ctx context.Context, row *judgev1.FilledKeys, r
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w FilledKeysWriter) Mutate(ctx context.Context, key FilledKeysKey, f func(row *judgev1.FilledKeys, exists bool) (*judgev1.FilledKeys, error)) (FilledKeysRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w FilledKeysWriter) Delete(ctx context.Context, key FilledKeysKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -1152,11 +1164,14 @@ func (w LeasesWriter) UpdateAt(ctx context.Context, key LeasesKey, row *judgev1.
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w LeasesWriter) Mutate(ctx context.Context, key LeasesKey, f func(row *judgev1.Leases, exists bool) (*judgev1.Leases, error)) (LeasesRev, error) {
 	return w.KeyedWriter.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w LeasesWriter) Delete(ctx context.Context, key LeasesKey, opts ...runtime.DeleteOption) error {
 	return w.KeyedWriter.Delete(ctx, key, opts...)
 }
@@ -1311,11 +1326,14 @@ func (w FilledLeasesWriter) UpdateAt(ctx context.Context, key FilledLeasesKey, r
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w FilledLeasesWriter) Mutate(ctx context.Context, key FilledLeasesKey, f func(row *judgev1.FilledLeases, exists bool) (*judgev1.FilledLeases, error)) (FilledLeasesRev, error) {
 	return w.KeyedWriter.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w FilledLeasesWriter) Delete(ctx context.Context, key FilledLeasesKey, opts ...runtime.DeleteOption) error {
 	return w.KeyedWriter.Delete(ctx, key, opts...)
 }
@@ -1478,11 +1496,14 @@ func (w KeyOnlyWriter) UpdateAt(ctx context.Context, key KeyOnlyKey, row *judgev
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w KeyOnlyWriter) Mutate(ctx context.Context, key KeyOnlyKey, f func(row *judgev1.KeyOnly, exists bool) (*judgev1.KeyOnly, error)) (KeyOnlyRev, error) {
 	return w.KeyedWriter.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w KeyOnlyWriter) Delete(ctx context.Context, key KeyOnlyKey, opts ...runtime.DeleteOption) error {
 	return w.KeyedWriter.Delete(ctx, key, opts...)
 }

@@ -38,7 +38,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with LazyDesc. There, a nil New means the row is gone.
 	LazyEvent = runtime.Event[LazyKey, *judgev1.Lazy]
-	// LazyRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// LazyRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	LazyRev = runtime.Rev[LazyKey]
 	// LazyPrefix selects rows by the first parts of their keys; see LazyAll.
 	LazyPrefix = runtime.Prefix[LazyKey]
@@ -155,11 +155,14 @@ func (w LazyWriter) Update(ctx context.Context, row *judgev1.Lazy, rev LazyRev) 
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w LazyWriter) Mutate(ctx context.Context, key LazyKey, f func(row *judgev1.Lazy, exists bool) (*judgev1.Lazy, error)) (LazyRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w LazyWriter) Delete(ctx context.Context, key LazyKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }

@@ -34,7 +34,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with RouteDesc. There, a nil New means the row is gone.
 	RouteEvent = runtime.Event[RouteKey, *lbv1.Route]
-	// RouteRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// RouteRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	RouteRev = runtime.Rev[RouteKey]
 	// RoutePrefix selects rows by the first parts of their keys; see RouteAll.
 	RoutePrefix = runtime.Prefix[RouteKey]
@@ -71,7 +71,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with BackendDesc. There, a nil New means the row is gone.
 	BackendEvent = runtime.Event[BackendKey, *lbv1.Backend]
-	// BackendRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// BackendRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	BackendRev = runtime.Rev[BackendKey]
 	// BackendPrefix selects rows by the first parts of their keys; see BackendAll.
 	BackendPrefix = runtime.Prefix[BackendKey]
@@ -187,11 +187,14 @@ func (w RouteWriter) Update(ctx context.Context, row *lbv1.Route, rev RouteRev) 
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w RouteWriter) Mutate(ctx context.Context, key RouteKey, f func(row *lbv1.Route, exists bool) (*lbv1.Route, error)) (RouteRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w RouteWriter) Delete(ctx context.Context, key RouteKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -340,11 +343,14 @@ func (w BackendWriter) Update(ctx context.Context, row *lbv1.Backend, rev Backen
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w BackendWriter) Mutate(ctx context.Context, key BackendKey, f func(row *lbv1.Backend, exists bool) (*lbv1.Backend, error)) (BackendRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w BackendWriter) Delete(ctx context.Context, key BackendKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }

@@ -35,7 +35,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with ItemDesc. There, a nil New means the row is gone.
 	ItemEvent = runtime.Event[ItemKey, *lifev1.Item]
-	// ItemRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// ItemRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	ItemRev = runtime.Rev[ItemKey]
 	// ItemPrefix selects rows by the first parts of their keys; see ItemAll.
 	ItemPrefix = runtime.Prefix[ItemKey]
@@ -73,7 +73,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with TunnelDesc. There, a nil New means the row is gone.
 	TunnelEvent = runtime.Event[TunnelKey, *lifev1.Tunnel]
-	// TunnelRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// TunnelRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	TunnelRev = runtime.Rev[TunnelKey]
 	// TunnelPrefix selects rows by the first parts of their keys; see TunnelAll.
 	TunnelPrefix = runtime.Prefix[TunnelKey]
@@ -111,7 +111,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with OrderDesc. There, a nil New means the row is gone.
 	OrderEvent = runtime.Event[OrderKey, *lifev1.Order]
-	// OrderRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// OrderRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	OrderRev = runtime.Rev[OrderKey]
 	// OrderPrefix selects rows by the first parts of their keys; see OrderAll.
 	OrderPrefix = runtime.Prefix[OrderKey]
@@ -273,11 +273,14 @@ func (w ItemWriter) Update(ctx context.Context, row *lifev1.Item, rev ItemRev) (
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w ItemWriter) Mutate(ctx context.Context, key ItemKey, f func(row *lifev1.Item, exists bool) (*lifev1.Item, error)) (ItemRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w ItemWriter) Delete(ctx context.Context, key ItemKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -431,11 +434,14 @@ func (w TunnelWriter) Update(ctx context.Context, row *lifev1.Tunnel, rev Tunnel
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w TunnelWriter) Mutate(ctx context.Context, key TunnelKey, f func(row *lifev1.Tunnel, exists bool) (*lifev1.Tunnel, error)) (TunnelRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w TunnelWriter) Delete(ctx context.Context, key TunnelKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -587,11 +593,14 @@ func (w OrderWriter) Update(ctx context.Context, row *lifev1.Order, rev OrderRev
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w OrderWriter) Mutate(ctx context.Context, key OrderKey, f func(row *lifev1.Order, exists bool) (*lifev1.Order, error)) (OrderRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w OrderWriter) Delete(ctx context.Context, key OrderKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }

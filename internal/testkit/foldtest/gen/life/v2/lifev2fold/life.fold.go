@@ -35,7 +35,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with NoteDesc. There, a nil New means the row is gone.
 	NoteEvent = runtime.Event[NoteKey, *lifev2.Note]
-	// NoteRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// NoteRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	NoteRev = runtime.Rev[NoteKey]
 	// NotePrefix selects rows by the first parts of their keys; see NoteAll.
 	NotePrefix = runtime.Prefix[NoteKey]
@@ -165,11 +165,14 @@ func (w NoteWriter) Update(ctx context.Context, row *lifev2.Note, rev NoteRev) (
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w NoteWriter) Mutate(ctx context.Context, key NoteKey, f func(row *lifev2.Note, exists bool) (*lifev2.Note, error)) (NoteRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w NoteWriter) Delete(ctx context.Context, key NoteKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }

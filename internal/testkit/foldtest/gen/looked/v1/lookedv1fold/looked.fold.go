@@ -38,7 +38,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with ServiceDesc. There, a nil New means the row is gone.
 	ServiceEvent = runtime.Event[ServiceKey, *lookedv1.Service]
-	// ServiceRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// ServiceRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	ServiceRev = runtime.Rev[ServiceKey]
 	// ServicePrefix selects rows by the first parts of their keys; see ServiceAll.
 	ServicePrefix = runtime.Prefix[ServiceKey]
@@ -79,7 +79,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with RemarkDesc. There, a nil New means the row is gone.
 	RemarkEvent = runtime.Event[RemarkKey, *lookedv1.Remark]
-	// RemarkRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// RemarkRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	RemarkRev = runtime.Rev[RemarkKey]
 	// RemarkPrefix selects rows by the first parts of their keys; see RemarkAll.
 	RemarkPrefix = runtime.Prefix[RemarkKey]
@@ -404,11 +404,14 @@ func (w ServiceWriter) Update(ctx context.Context, row *lookedv1.Service, rev Se
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w ServiceWriter) Mutate(ctx context.Context, key ServiceKey, f func(row *lookedv1.Service, exists bool) (*lookedv1.Service, error)) (ServiceRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w ServiceWriter) Delete(ctx context.Context, key ServiceKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -562,11 +565,14 @@ func (w RemarkWriter) Update(ctx context.Context, row *lookedv1.Remark, rev Rema
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w RemarkWriter) Mutate(ctx context.Context, key RemarkKey, f func(row *lookedv1.Remark, exists bool) (*lookedv1.Remark, error)) (RemarkRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w RemarkWriter) Delete(ctx context.Context, key RemarkKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }

@@ -35,7 +35,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with SiteDesc. There, a nil New means the row is gone.
 	SiteEvent = runtime.Event[SiteKey, *manualv1.Site]
-	// SiteRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// SiteRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	SiteRev = runtime.Rev[SiteKey]
 	// SitePrefix selects rows by the first parts of their keys; see SiteAll.
 	SitePrefix = runtime.Prefix[SiteKey]
@@ -75,7 +75,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with ListenerDesc. There, a nil New means the row is gone.
 	ListenerEvent = runtime.Event[ListenerKey, *manualv1.Listener]
-	// ListenerRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// ListenerRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	ListenerRev = runtime.Rev[ListenerKey]
 	// ListenerPrefix selects rows by the first parts of their keys; see ListenerAll.
 	ListenerPrefix = runtime.Prefix[ListenerKey]
@@ -112,7 +112,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with FileDesc. There, a nil New means the row is gone.
 	FileEvent = runtime.Event[FileKey, *manualv1.File]
-	// FileRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// FileRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	FileRev = runtime.Rev[FileKey]
 	// FilePrefix selects rows by the first parts of their keys; see FileAll.
 	FilePrefix = runtime.Prefix[FileKey]
@@ -149,7 +149,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with QuotaDesc. There, a nil New means the row is gone.
 	QuotaEvent = runtime.Event[QuotaKey, *manualv1.Quota]
-	// QuotaRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// QuotaRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	QuotaRev = runtime.Rev[QuotaKey]
 	// QuotaPrefix selects rows by the first parts of their keys; see QuotaAll.
 	QuotaPrefix = runtime.Prefix[QuotaKey]
@@ -186,7 +186,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with BanDesc. There, a nil New means the row is gone.
 	BanEvent = runtime.Event[BanKey, *manualv1.Ban]
-	// BanRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// BanRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	BanRev = runtime.Rev[BanKey]
 	// BanPrefix selects rows by the first parts of their keys; see BanAll.
 	BanPrefix = runtime.Prefix[BanKey]
@@ -360,11 +360,14 @@ func (w SiteWriter) Update(ctx context.Context, row *manualv1.Site, rev SiteRev)
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w SiteWriter) Mutate(ctx context.Context, key SiteKey, f func(row *manualv1.Site, exists bool) (*manualv1.Site, error)) (SiteRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w SiteWriter) Delete(ctx context.Context, key SiteKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -519,11 +522,14 @@ func (w ListenerWriter) Update(ctx context.Context, row *manualv1.Listener, rev 
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w ListenerWriter) Mutate(ctx context.Context, key ListenerKey, f func(row *manualv1.Listener, exists bool) (*manualv1.Listener, error)) (ListenerRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w ListenerWriter) Delete(ctx context.Context, key ListenerKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -682,11 +688,14 @@ func (w FileWriter) Update(ctx context.Context, row *manualv1.File, rev FileRev)
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w FileWriter) Mutate(ctx context.Context, key FileKey, f func(row *manualv1.File, exists bool) (*manualv1.File, error)) (FileRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w FileWriter) Delete(ctx context.Context, key FileKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -830,11 +839,14 @@ func (w QuotaWriter) UpdateAt(ctx context.Context, key QuotaKey, row *manualv1.Q
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w QuotaWriter) Mutate(ctx context.Context, key QuotaKey, f func(row *manualv1.Quota, exists bool) (*manualv1.Quota, error)) (QuotaRev, error) {
 	return w.KeyedWriter.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w QuotaWriter) Delete(ctx context.Context, key QuotaKey, opts ...runtime.DeleteOption) error {
 	return w.KeyedWriter.Delete(ctx, key, opts...)
 }
@@ -985,11 +997,14 @@ func (w BanWriter) Update(ctx context.Context, row *manualv1.Ban, rev BanRev) (B
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w BanWriter) Mutate(ctx context.Context, key BanKey, f func(row *manualv1.Ban, exists bool) (*manualv1.Ban, error)) (BanRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w BanWriter) Delete(ctx context.Context, key BanKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }

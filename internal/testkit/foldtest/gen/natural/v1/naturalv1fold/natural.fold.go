@@ -35,7 +35,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with SiteDesc. There, a nil New means the row is gone.
 	SiteEvent = runtime.Event[SiteKey, *naturalv1.Site]
-	// SiteRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// SiteRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	SiteRev = runtime.Rev[SiteKey]
 	// SitePrefix selects rows by the first parts of their keys; see SiteAll.
 	SitePrefix = runtime.Prefix[SiteKey]
@@ -76,7 +76,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with PortDesc. There, a nil New means the row is gone.
 	PortEvent = runtime.Event[PortKey, *naturalv1.Port]
-	// PortRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// PortRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	PortRev = runtime.Rev[PortKey]
 	// PortPrefix selects rows by the first parts of their keys; see PortAll.
 	PortPrefix = runtime.Prefix[PortKey]
@@ -203,11 +203,14 @@ func (w SiteWriter) Update(ctx context.Context, row *naturalv1.Site, rev SiteRev
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w SiteWriter) Mutate(ctx context.Context, key SiteKey, f func(row *naturalv1.Site, exists bool) (*naturalv1.Site, error)) (SiteRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w SiteWriter) Delete(ctx context.Context, key SiteKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -379,11 +382,14 @@ func (w PortWriter) Update(ctx context.Context, row *naturalv1.Port, rev PortRev
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w PortWriter) Mutate(ctx context.Context, key PortKey, f func(row *naturalv1.Port, exists bool) (*naturalv1.Port, error)) (PortRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w PortWriter) Delete(ctx context.Context, key PortKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }

@@ -34,7 +34,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with ClientDesc. There, a nil New means the row is gone.
 	ClientEvent = runtime.Event[ClientKey, *nestedv1.Client]
-	// ClientRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// ClientRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	ClientRev = runtime.Rev[ClientKey]
 	// ClientPrefix selects rows by the first parts of their keys; see ClientAll.
 	ClientPrefix = runtime.Prefix[ClientKey]
@@ -71,7 +71,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with RuleDesc. There, a nil New means the row is gone.
 	RuleEvent = runtime.Event[RuleKey, *nestedv1.Rule]
-	// RuleRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// RuleRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	RuleRev = runtime.Rev[RuleKey]
 	// RulePrefix selects rows by the first parts of their keys; see RuleAll.
 	RulePrefix = runtime.Prefix[RuleKey]
@@ -243,11 +243,14 @@ func (w ClientWriter) Update(ctx context.Context, row *nestedv1.Client, rev Clie
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w ClientWriter) Mutate(ctx context.Context, key ClientKey, f func(row *nestedv1.Client, exists bool) (*nestedv1.Client, error)) (ClientRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w ClientWriter) Delete(ctx context.Context, key ClientKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -437,11 +440,14 @@ func (w RuleWriter) Update(ctx context.Context, row *nestedv1.Rule, rev RuleRev)
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w RuleWriter) Mutate(ctx context.Context, key RuleKey, f func(row *nestedv1.Rule, exists bool) (*nestedv1.Rule, error)) (RuleRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w RuleWriter) Delete(ctx context.Context, key RuleKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }

@@ -34,7 +34,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with GatewayDesc. There, a nil New means the row is gone.
 	GatewayEvent = runtime.Event[GatewayKey, *nestedv1.Gateway]
-	// GatewayRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// GatewayRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	GatewayRev = runtime.Rev[GatewayKey]
 	// GatewayPrefix selects rows by the first parts of their keys; see GatewayAll.
 	GatewayPrefix = runtime.Prefix[GatewayKey]
@@ -415,11 +415,14 @@ func (w GatewayWriter) Update(ctx context.Context, row *nestedv1.Gateway, rev Ga
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w GatewayWriter) Mutate(ctx context.Context, key GatewayKey, f func(row *nestedv1.Gateway, exists bool) (*nestedv1.Gateway, error)) (GatewayRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w GatewayWriter) Delete(ctx context.Context, key GatewayKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }

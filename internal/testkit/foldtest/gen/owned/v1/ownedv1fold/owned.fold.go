@@ -34,7 +34,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with TunnelDesc. There, a nil New means the row is gone.
 	TunnelEvent = runtime.Event[TunnelKey, *ownedv1.Tunnel]
-	// TunnelRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// TunnelRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	TunnelRev = runtime.Rev[TunnelKey]
 	// TunnelPrefix selects rows by the first parts of their keys; see TunnelAll.
 	TunnelPrefix = runtime.Prefix[TunnelKey]
@@ -71,7 +71,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with NoteDesc. There, a nil New means the row is gone.
 	NoteEvent = runtime.Event[NoteKey, *ownedv1.Note]
-	// NoteRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// NoteRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	NoteRev = runtime.Rev[NoteKey]
 	// NotePrefix selects rows by the first parts of their keys; see NoteAll.
 	NotePrefix = runtime.Prefix[NoteKey]
@@ -108,7 +108,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with PolicyDesc. There, a nil New means the row is gone.
 	PolicyEvent = runtime.Event[PolicyKey, *ownedv1.Policy]
-	// PolicyRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// PolicyRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	PolicyRev = runtime.Rev[PolicyKey]
 	// PolicyPrefix selects rows by the first parts of their keys; see PolicyAll.
 	PolicyPrefix = runtime.Prefix[PolicyKey]
@@ -229,11 +229,14 @@ func (w TunnelWriter) Update(ctx context.Context, row *ownedv1.Tunnel, rev Tunne
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w TunnelWriter) Mutate(ctx context.Context, key TunnelKey, f func(row *ownedv1.Tunnel, exists bool) (*ownedv1.Tunnel, error)) (TunnelRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w TunnelWriter) Delete(ctx context.Context, key TunnelKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -382,11 +385,14 @@ func (w NoteWriter) Update(ctx context.Context, row *ownedv1.Note, rev NoteRev) 
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w NoteWriter) Mutate(ctx context.Context, key NoteKey, f func(row *ownedv1.Note, exists bool) (*ownedv1.Note, error)) (NoteRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w NoteWriter) Delete(ctx context.Context, key NoteKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -535,11 +541,14 @@ func (w PolicyWriter) Update(ctx context.Context, row *ownedv1.Policy, rev Polic
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w PolicyWriter) Mutate(ctx context.Context, key PolicyKey, f func(row *ownedv1.Policy, exists bool) (*ownedv1.Policy, error)) (PolicyRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w PolicyWriter) Delete(ctx context.Context, key PolicyKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }

@@ -35,7 +35,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with LeftDesc. There, a nil New means the row is gone.
 	LeftEvent = runtime.Event[LeftKey, *pairsv1.Left]
-	// LeftRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// LeftRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	LeftRev = runtime.Rev[LeftKey]
 	// LeftPrefix selects rows by the first parts of their keys; see LeftAll.
 	LeftPrefix = runtime.Prefix[LeftKey]
@@ -73,7 +73,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with RightDesc. There, a nil New means the row is gone.
 	RightEvent = runtime.Event[RightKey, *pairsv1.Right]
-	// RightRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// RightRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	RightRev = runtime.Rev[RightKey]
 	// RightPrefix selects rows by the first parts of their keys; see RightAll.
 	RightPrefix = runtime.Prefix[RightKey]
@@ -193,11 +193,14 @@ func (w LeftWriter) Update(ctx context.Context, row *pairsv1.Left, rev LeftRev) 
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w LeftWriter) Mutate(ctx context.Context, key LeftKey, f func(row *pairsv1.Left, exists bool) (*pairsv1.Left, error)) (LeftRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w LeftWriter) Delete(ctx context.Context, key LeftKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -346,11 +349,14 @@ func (w RightWriter) Update(ctx context.Context, row *pairsv1.Right, rev RightRe
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w RightWriter) Mutate(ctx context.Context, key RightKey, f func(row *pairsv1.Right, exists bool) (*pairsv1.Right, error)) (RightRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w RightWriter) Delete(ctx context.Context, key RightKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }

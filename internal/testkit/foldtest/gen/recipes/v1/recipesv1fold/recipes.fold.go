@@ -35,7 +35,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with RouteDesc. There, a nil New means the row is gone.
 	RouteEvent = runtime.Event[RouteKey, *recipesv1.Route]
-	// RouteRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// RouteRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	RouteRev = runtime.Rev[RouteKey]
 	// RoutePrefix selects rows by the first parts of their keys; see RouteAll.
 	RoutePrefix = runtime.Prefix[RouteKey]
@@ -73,7 +73,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with RouteV2Desc. There, a nil New means the row is gone.
 	RouteV2Event = runtime.Event[RouteV2Key, *recipesv1.RouteV2]
-	// RouteV2Rev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// RouteV2Rev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	RouteV2Rev = runtime.Rev[RouteV2Key]
 	// RouteV2Prefix selects rows by the first parts of their keys; see RouteV2All.
 	RouteV2Prefix = runtime.Prefix[RouteV2Key]
@@ -111,7 +111,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with NoteDesc. There, a nil New means the row is gone.
 	NoteEvent = runtime.Event[NoteKey, *recipesv1.Note]
-	// NoteRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// NoteRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	NoteRev = runtime.Rev[NoteKey]
 	// NotePrefix selects rows by the first parts of their keys; see NoteAll.
 	NotePrefix = runtime.Prefix[NoteKey]
@@ -230,11 +230,14 @@ func (w RouteWriter) Update(ctx context.Context, row *recipesv1.Route, rev Route
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w RouteWriter) Mutate(ctx context.Context, key RouteKey, f func(row *recipesv1.Route, exists bool) (*recipesv1.Route, error)) (RouteRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w RouteWriter) Delete(ctx context.Context, key RouteKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -388,11 +391,14 @@ func (w RouteV2Writer) Update(ctx context.Context, row *recipesv1.RouteV2, rev R
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w RouteV2Writer) Mutate(ctx context.Context, key RouteV2Key, f func(row *recipesv1.RouteV2, exists bool) (*recipesv1.RouteV2, error)) (RouteV2Rev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w RouteV2Writer) Delete(ctx context.Context, key RouteV2Key, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -543,11 +549,14 @@ func (w NoteWriter) Update(ctx context.Context, row *recipesv1.Note, rev NoteRev
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w NoteWriter) Mutate(ctx context.Context, key NoteKey, f func(row *recipesv1.Note, exists bool) (*recipesv1.Note, error)) (NoteRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w NoteWriter) Delete(ctx context.Context, key NoteKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }

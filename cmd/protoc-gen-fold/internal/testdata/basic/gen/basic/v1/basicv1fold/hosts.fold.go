@@ -35,7 +35,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with HostDesc. There, a nil New means the row is gone.
 	HostEvent = runtime.Event[HostKey, *basicv1.Host]
-	// HostRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// HostRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	HostRev = runtime.Rev[HostKey]
 	// HostPrefix selects rows by the first parts of their keys; see HostAll.
 	HostPrefix = runtime.Prefix[HostKey]
@@ -76,7 +76,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with Host_SlotDesc. There, a nil New means the row is gone.
 	Host_SlotEvent = runtime.Event[Host_SlotKey, *basicv1.Host_Slot]
-	// Host_SlotRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// Host_SlotRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	Host_SlotRev = runtime.Rev[Host_SlotKey]
 	// Host_SlotPrefix selects rows by the first parts of their keys; see Host_SlotAll.
 	Host_SlotPrefix = runtime.Prefix[Host_SlotKey]
@@ -113,7 +113,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with OriginDesc. There, a nil New means the row is gone.
 	OriginEvent = runtime.Event[OriginKey, *basicv1.HttpOrigin]
-	// OriginRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// OriginRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	OriginRev = runtime.Rev[OriginKey]
 	// OriginPrefix selects rows by the first parts of their keys; see OriginAll.
 	OriginPrefix = runtime.Prefix[OriginKey]
@@ -235,11 +235,14 @@ func (w HostWriter) Update(ctx context.Context, row *basicv1.Host, rev HostRev) 
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w HostWriter) Mutate(ctx context.Context, key HostKey, f func(row *basicv1.Host, exists bool) (*basicv1.Host, error)) (HostRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w HostWriter) Delete(ctx context.Context, key HostKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -393,11 +396,14 @@ func (w Host_SlotWriter) Update(ctx context.Context, row *basicv1.Host_Slot, rev
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w Host_SlotWriter) Mutate(ctx context.Context, key Host_SlotKey, f func(row *basicv1.Host_Slot, exists bool) (*basicv1.Host_Slot, error)) (Host_SlotRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w Host_SlotWriter) Delete(ctx context.Context, key Host_SlotKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -552,11 +558,14 @@ func (w OriginWriter) Update(ctx context.Context, row *basicv1.HttpOrigin, rev O
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w OriginWriter) Mutate(ctx context.Context, key OriginKey, f func(row *basicv1.HttpOrigin, exists bool) (*basicv1.HttpOrigin, error)) (OriginRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w OriginWriter) Delete(ctx context.Context, key OriginKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }

@@ -34,7 +34,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with UserDesc. There, a nil New means the row is gone.
 	UserEvent = runtime.Event[UserKey, *basicv1.User]
-	// UserRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// UserRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	UserRev = runtime.Rev[UserKey]
 	// UserPrefix selects rows by the first parts of their keys; see UserAll.
 	UserPrefix = runtime.Prefix[UserKey]
@@ -147,11 +147,14 @@ func (w UserWriter) Update(ctx context.Context, row *basicv1.User, rev UserRev) 
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w UserWriter) Mutate(ctx context.Context, key UserKey, f func(row *basicv1.User, exists bool) (*basicv1.User, error)) (UserRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w UserWriter) Delete(ctx context.Context, key UserKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }

@@ -38,7 +38,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with WordDesc. There, a nil New means the row is gone.
 	WordEvent = runtime.Event[WordKey, *errpb.Word]
-	// WordRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// WordRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	WordRev = runtime.Rev[WordKey]
 	// WordPrefix selects rows by the first parts of their keys; see WordAll.
 	WordPrefix = runtime.Prefix[WordKey]
@@ -76,7 +76,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with NameDesc. There, a nil New means the row is gone.
 	NameEvent = runtime.Event[NameKey, *errpb.Name]
-	// NameRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// NameRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	NameRev = runtime.Rev[NameKey]
 	// NamePrefix selects rows by the first parts of their keys; see NameAll.
 	NamePrefix = runtime.Prefix[NameKey]
@@ -119,7 +119,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with ImportDesc. There, a nil New means the row is gone.
 	ImportEvent = runtime.Event[ImportKey, *errpb.Import]
-	// ImportRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// ImportRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	ImportRev = runtime.Rev[ImportKey]
 	// ImportPrefix selects rows by the first parts of their keys; see ImportAll.
 	ImportPrefix = runtime.Prefix[ImportKey]
@@ -156,7 +156,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with GetDesc. There, a nil New means the row is gone.
 	GetEvent = runtime.Event[GetKey, *errpb.Get]
-	// GetRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// GetRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	GetRev = runtime.Rev[GetKey]
 	// GetPrefix selects rows by the first parts of their keys; see GetAll.
 	GetPrefix = runtime.Prefix[GetKey]
@@ -301,11 +301,14 @@ func (w WordWriter) Update(ctx context.Context, row *errpb.Word, rev WordRev) (W
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w WordWriter) Mutate(ctx context.Context, key WordKey, f func(row *errpb.Word, exists bool) (*errpb.Word, error)) (WordRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w WordWriter) Delete(ctx context.Context, key WordKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -467,11 +470,14 @@ func (w NameWriter) Update(ctx context.Context, row *errpb.Name, rev NameRev) (N
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w NameWriter) Mutate(ctx context.Context, key NameKey, f func(row *errpb.Name, exists bool) (*errpb.Name, error)) (NameRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w NameWriter) Delete(ctx context.Context, key NameKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -638,11 +644,14 @@ func (w ImportWriter) Update(ctx context.Context, row *errpb.Import, rev ImportR
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w ImportWriter) Mutate(ctx context.Context, key ImportKey, f func(row *errpb.Import, exists bool) (*errpb.Import, error)) (ImportRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w ImportWriter) Delete(ctx context.Context, key ImportKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -794,11 +803,14 @@ func (w GetWriter) Update(ctx context.Context, row *errpb.Get, rev GetRev) (GetR
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w GetWriter) Mutate(ctx context.Context, key GetKey, f func(row *errpb.Get, exists bool) (*errpb.Get, error)) (GetRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w GetWriter) Delete(ctx context.Context, key GetKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }

@@ -41,7 +41,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with EntryDesc. There, a nil New means the row is gone.
 	EntryEvent = runtime.Event[EntryKey, *fillv1.Entry]
-	// EntryRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// EntryRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	EntryRev = runtime.Rev[EntryKey]
 	// EntryPrefix selects rows by the first parts of their keys; see EntryAll.
 	EntryPrefix = runtime.Prefix[EntryKey]
@@ -78,7 +78,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with OnlyDesc. There, a nil New means the row is gone.
 	OnlyEvent = runtime.Event[OnlyKey, *fillv1.Only]
-	// OnlyRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// OnlyRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	OnlyRev = runtime.Rev[OnlyKey]
 	// OnlyPrefix selects rows by the first parts of their keys; see OnlyAll.
 	OnlyPrefix = runtime.Prefix[OnlyKey]
@@ -230,11 +230,14 @@ func (w EntryWriter) Update(ctx context.Context, row *fillv1.Entry, rev EntryRev
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w EntryWriter) Mutate(ctx context.Context, key EntryKey, f func(row *fillv1.Entry, exists bool) (*fillv1.Entry, error)) (EntryRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w EntryWriter) Delete(ctx context.Context, key EntryKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -383,11 +386,14 @@ func (w OnlyWriter) Update(ctx context.Context, row *fillv1.Only, rev OnlyRev) (
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w OnlyWriter) Mutate(ctx context.Context, key OnlyKey, f func(row *fillv1.Only, exists bool) (*fillv1.Only, error)) (OnlyRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w OnlyWriter) Delete(ctx context.Context, key OnlyKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }

@@ -41,7 +41,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with PlainDesc. There, a nil New means the row is gone.
 	PlainEvent = runtime.Event[PlainKey, *keysv1.Plain]
-	// PlainRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// PlainRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	PlainRev = runtime.Rev[PlainKey]
 	// PlainPrefix selects rows by the first parts of their keys; see PlainAll.
 	PlainPrefix = runtime.Prefix[PlainKey]
@@ -82,7 +82,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with MomentDesc. There, a nil New means the row is gone.
 	MomentEvent = runtime.Event[MomentKey, *keysv1.Moment]
-	// MomentRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// MomentRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	MomentRev = runtime.Rev[MomentKey]
 	// MomentPrefix selects rows by the first parts of their keys; see MomentAll.
 	MomentPrefix = runtime.Prefix[MomentKey]
@@ -125,7 +125,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with FilledDesc. There, a nil New means the row is gone.
 	FilledEvent = runtime.Event[FilledKey, *keysv1.Filled]
-	// FilledRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// FilledRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	FilledRev = runtime.Rev[FilledKey]
 	// FilledPrefix selects rows by the first parts of their keys; see FilledAll.
 	FilledPrefix = runtime.Prefix[FilledKey]
@@ -168,7 +168,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with LeaseDesc. There, a nil New means the row is gone.
 	LeaseEvent = runtime.Event[LeaseKey, *keysv1.Lease]
-	// LeaseRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// LeaseRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	LeaseRev = runtime.Rev[LeaseKey]
 	// LeasePrefix selects rows by the first parts of their keys; see LeaseAll.
 	LeasePrefix = runtime.Prefix[LeaseKey]
@@ -214,7 +214,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with BlobDesc. There, a nil New means the row is gone.
 	BlobEvent = runtime.Event[BlobKey, *keysv1.Blob]
-	// BlobRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// BlobRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	BlobRev = runtime.Rev[BlobKey]
 	// BlobPrefix selects rows by the first parts of their keys; see BlobAll.
 	BlobPrefix = runtime.Prefix[BlobKey]
@@ -255,7 +255,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with MixedDesc. There, a nil New means the row is gone.
 	MixedEvent = runtime.Event[MixedKey, *keysv1.Mixed]
-	// MixedRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// MixedRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	MixedRev = runtime.Rev[MixedKey]
 	// MixedPrefix selects rows by the first parts of their keys; see MixedAll.
 	MixedPrefix = runtime.Prefix[MixedKey]
@@ -431,11 +431,14 @@ func (w PlainWriter) Update(ctx context.Context, row *keysv1.Plain, rev PlainRev
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w PlainWriter) Mutate(ctx context.Context, key PlainKey, f func(row *keysv1.Plain, exists bool) (*keysv1.Plain, error)) (PlainRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w PlainWriter) Delete(ctx context.Context, key PlainKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -604,11 +607,14 @@ func (w MomentWriter) Update(ctx context.Context, row *keysv1.Moment, rev Moment
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w MomentWriter) Mutate(ctx context.Context, key MomentKey, f func(row *keysv1.Moment, exists bool) (*keysv1.Moment, error)) (MomentRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w MomentWriter) Delete(ctx context.Context, key MomentKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -783,11 +789,14 @@ func (w FilledWriter) Update(ctx context.Context, row *keysv1.Filled, rev Filled
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w FilledWriter) Mutate(ctx context.Context, key FilledKey, f func(row *keysv1.Filled, exists bool) (*keysv1.Filled, error)) (FilledRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w FilledWriter) Delete(ctx context.Context, key FilledKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -966,11 +975,14 @@ func (w LeaseWriter) UpdateAt(ctx context.Context, key LeaseKey, row *keysv1.Lea
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w LeaseWriter) Mutate(ctx context.Context, key LeaseKey, f func(row *keysv1.Lease, exists bool) (*keysv1.Lease, error)) (LeaseRev, error) {
 	return w.KeyedWriter.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w LeaseWriter) Delete(ctx context.Context, key LeaseKey, opts ...runtime.DeleteOption) error {
 	return w.KeyedWriter.Delete(ctx, key, opts...)
 }
@@ -1142,11 +1154,14 @@ func (w BlobWriter) UpdateAt(ctx context.Context, key BlobKey, row *keysv1.Blob,
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w BlobWriter) Mutate(ctx context.Context, key BlobKey, f func(row *keysv1.Blob, exists bool) (*keysv1.Blob, error)) (BlobRev, error) {
 	return w.KeyedWriter.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w BlobWriter) Delete(ctx context.Context, key BlobKey, opts ...runtime.DeleteOption) error {
 	return w.KeyedWriter.Delete(ctx, key, opts...)
 }
@@ -1302,11 +1317,14 @@ func (w MixedWriter) UpdateAt(ctx context.Context, key MixedKey, row *keysv1.Mix
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w MixedWriter) Mutate(ctx context.Context, key MixedKey, f func(row *keysv1.Mixed, exists bool) (*keysv1.Mixed, error)) (MixedRev, error) {
 	return w.KeyedWriter.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w MixedWriter) Delete(ctx context.Context, key MixedKey, opts ...runtime.DeleteOption) error {
 	return w.KeyedWriter.Delete(ctx, key, opts...)
 }

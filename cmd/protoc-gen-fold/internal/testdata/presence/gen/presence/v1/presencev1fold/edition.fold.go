@@ -37,7 +37,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with EditionDesc. There, a nil New means the row is gone.
 	EditionEvent = runtime.Event[EditionKey, *presencev1.Edition]
-	// EditionRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// EditionRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	EditionRev = runtime.Rev[EditionKey]
 	// EditionPrefix selects rows by the first parts of their keys; see EditionAll.
 	EditionPrefix = runtime.Prefix[EditionKey]
@@ -165,11 +165,14 @@ func (w EditionWriter) Update(ctx context.Context, row *presencev1.Edition, rev 
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w EditionWriter) Mutate(ctx context.Context, key EditionKey, f func(row *presencev1.Edition, exists bool) (*presencev1.Edition, error)) (EditionRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w EditionWriter) Delete(ctx context.Context, key EditionKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }

@@ -37,7 +37,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with OpaqueDesc. There, a nil New means the row is gone.
 	OpaqueEvent = runtime.Event[OpaqueKey, *presencev1.Opaque]
-	// OpaqueRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// OpaqueRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	OpaqueRev = runtime.Rev[OpaqueKey]
 	// OpaquePrefix selects rows by the first parts of their keys; see OpaqueAll.
 	OpaquePrefix = runtime.Prefix[OpaqueKey]
@@ -156,11 +156,14 @@ func (w OpaqueWriter) Update(ctx context.Context, row *presencev1.Opaque, rev Op
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w OpaqueWriter) Mutate(ctx context.Context, key OpaqueKey, f func(row *presencev1.Opaque, exists bool) (*presencev1.Opaque, error)) (OpaqueRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w OpaqueWriter) Delete(ctx context.Context, key OpaqueKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }

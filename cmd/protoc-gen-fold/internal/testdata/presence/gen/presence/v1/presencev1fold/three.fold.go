@@ -34,7 +34,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with ThreeDesc. There, a nil New means the row is gone.
 	ThreeEvent = runtime.Event[ThreeKey, *presencev1.Three]
-	// ThreeRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// ThreeRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	ThreeRev = runtime.Rev[ThreeKey]
 	// ThreePrefix selects rows by the first parts of their keys; see ThreeAll.
 	ThreePrefix = runtime.Prefix[ThreeKey]
@@ -151,11 +151,14 @@ func (w ThreeWriter) Update(ctx context.Context, row *presencev1.Three, rev Thre
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w ThreeWriter) Mutate(ctx context.Context, key ThreeKey, f func(row *presencev1.Three, exists bool) (*presencev1.Three, error)) (ThreeRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w ThreeWriter) Delete(ctx context.Context, key ThreeKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }

@@ -38,7 +38,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with TwoDesc. There, a nil New means the row is gone.
 	TwoEvent = runtime.Event[TwoKey, *presencev1.Two]
-	// TwoRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// TwoRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	TwoRev = runtime.Rev[TwoKey]
 	// TwoPrefix selects rows by the first parts of their keys; see TwoAll.
 	TwoPrefix = runtime.Prefix[TwoKey]
@@ -162,11 +162,14 @@ func (w TwoWriter) Update(ctx context.Context, row *presencev1.Two, rev TwoRev) 
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w TwoWriter) Mutate(ctx context.Context, key TwoKey, f func(row *presencev1.Two, exists bool) (*presencev1.Two, error)) (TwoRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w TwoWriter) Delete(ctx context.Context, key TwoKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }

@@ -34,7 +34,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with SettingsDesc. There, a nil New means the row is gone.
 	SettingsEvent = runtime.Event[SettingsKey, *shapesv1.Settings]
-	// SettingsRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// SettingsRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	SettingsRev = runtime.Rev[SettingsKey]
 	// SettingsPrefix selects rows by the first parts of their keys; see SettingsAll.
 	SettingsPrefix = runtime.Prefix[SettingsKey]
@@ -71,7 +71,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with BlobDesc. There, a nil New means the row is gone.
 	BlobEvent = runtime.Event[BlobKey, *shapesv1.Blob]
-	// BlobRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// BlobRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	BlobRev = runtime.Rev[BlobKey]
 	// BlobPrefix selects rows by the first parts of their keys; see BlobAll.
 	BlobPrefix = runtime.Prefix[BlobKey]
@@ -108,7 +108,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with TreeDesc. There, a nil New means the row is gone.
 	TreeEvent = runtime.Event[TreeKey, *shapesv1.Tree]
-	// TreeRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// TreeRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	TreeRev = runtime.Rev[TreeKey]
 	// TreePrefix selects rows by the first parts of their keys; see TreeAll.
 	TreePrefix = runtime.Prefix[TreeKey]
@@ -145,7 +145,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with MetaDesc. There, a nil New means the row is gone.
 	MetaEvent = runtime.Event[MetaKey, *shapesv1.Meta]
-	// MetaRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// MetaRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	MetaRev = runtime.Rev[MetaKey]
 	// MetaPrefix selects rows by the first parts of their keys; see MetaAll.
 	MetaPrefix = runtime.Prefix[MetaKey]
@@ -186,7 +186,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with LeafDesc. There, a nil New means the row is gone.
 	LeafEvent = runtime.Event[LeafKey, *shapesv1.Leaf]
-	// LeafRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// LeafRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	LeafRev = runtime.Rev[LeafKey]
 	// LeafPrefix selects rows by the first parts of their keys; see LeafAll.
 	LeafPrefix = runtime.Prefix[LeafKey]
@@ -311,11 +311,14 @@ func (w SettingsWriter) Update(ctx context.Context, row *shapesv1.Settings, rev 
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w SettingsWriter) Mutate(ctx context.Context, key SettingsKey, f func(row *shapesv1.Settings, exists bool) (*shapesv1.Settings, error)) (SettingsRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w SettingsWriter) Delete(ctx context.Context, key SettingsKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -477,11 +480,14 @@ func (w BlobWriter) Update(ctx context.Context, row *shapesv1.Blob, rev BlobRev)
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w BlobWriter) Mutate(ctx context.Context, key BlobKey, f func(row *shapesv1.Blob, exists bool) (*shapesv1.Blob, error)) (BlobRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w BlobWriter) Delete(ctx context.Context, key BlobKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -636,11 +642,14 @@ func (w TreeWriter) Update(ctx context.Context, row *shapesv1.Tree, rev TreeRev)
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w TreeWriter) Mutate(ctx context.Context, key TreeKey, f func(row *shapesv1.Tree, exists bool) (*shapesv1.Tree, error)) (TreeRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w TreeWriter) Delete(ctx context.Context, key TreeKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -797,11 +806,14 @@ func (w MetaWriter) Update(ctx context.Context, row *shapesv1.Meta, rev MetaRev)
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w MetaWriter) Mutate(ctx context.Context, key MetaKey, f func(row *shapesv1.Meta, exists bool) (*shapesv1.Meta, error)) (MetaRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w MetaWriter) Delete(ctx context.Context, key MetaKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -960,11 +972,14 @@ func (w LeafWriter) Update(ctx context.Context, row *shapesv1.Leaf, rev LeafRev)
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w LeafWriter) Mutate(ctx context.Context, key LeafKey, f func(row *shapesv1.Leaf, exists bool) (*shapesv1.Leaf, error)) (LeafRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w LeafWriter) Delete(ctx context.Context, key LeafKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }

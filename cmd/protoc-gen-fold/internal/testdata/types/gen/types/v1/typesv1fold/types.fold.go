@@ -35,7 +35,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with TextDesc. There, a nil New means the row is gone.
 	TextEvent = runtime.Event[TextKey, *typesv1.Text]
-	// TextRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// TextRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	TextRev = runtime.Rev[TextKey]
 	// TextPrefix selects rows by the first parts of their keys; see TextAll.
 	TextPrefix = runtime.Prefix[TextKey]
@@ -77,7 +77,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with NumberDesc. There, a nil New means the row is gone.
 	NumberEvent = runtime.Event[NumberKey, *typesv1.Number]
-	// NumberRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// NumberRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	NumberRev = runtime.Rev[NumberKey]
 	// NumberPrefix selects rows by the first parts of their keys; see NumberAll.
 	NumberPrefix = runtime.Prefix[NumberKey]
@@ -119,7 +119,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with WideDesc. There, a nil New means the row is gone.
 	WideEvent = runtime.Event[WideKey, *typesv1.Wide]
-	// WideRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// WideRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	WideRev = runtime.Rev[WideKey]
 	// WidePrefix selects rows by the first parts of their keys; see WideAll.
 	WidePrefix = runtime.Prefix[WideKey]
@@ -161,7 +161,7 @@ type (
 	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
 	// For an apply hook, use fold.Follow and fold.Events with ChoiceDesc. There, a nil New means the row is gone.
 	ChoiceEvent = runtime.Event[ChoiceKey, *typesv1.Choice]
-	// ChoiceRev is the revision of one row, for a conditional write. It has Seq, Key and KeyString.
+	// ChoiceRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
 	ChoiceRev = runtime.Rev[ChoiceKey]
 	// ChoicePrefix selects rows by the first parts of their keys; see ChoiceAll.
 	ChoicePrefix = runtime.Prefix[ChoiceKey]
@@ -307,11 +307,14 @@ func (w TextWriter) Update(ctx context.Context, row *typesv1.Text, rev TextRev) 
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w TextWriter) Mutate(ctx context.Context, key TextKey, f func(row *typesv1.Text, exists bool) (*typesv1.Text, error)) (TextRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w TextWriter) Delete(ctx context.Context, key TextKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -517,11 +520,14 @@ func (w NumberWriter) Update(ctx context.Context, row *typesv1.Number, rev Numbe
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w NumberWriter) Mutate(ctx context.Context, key NumberKey, f func(row *typesv1.Number, exists bool) (*typesv1.Number, error)) (NumberRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w NumberWriter) Delete(ctx context.Context, key NumberKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -686,11 +692,14 @@ func (w WideWriter) Update(ctx context.Context, row *typesv1.Wide, rev WideRev) 
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w WideWriter) Mutate(ctx context.Context, key WideKey, f func(row *typesv1.Wide, exists bool) (*typesv1.Wide, error)) (WideRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w WideWriter) Delete(ctx context.Context, key WideKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }
@@ -856,11 +865,14 @@ func (w ChoiceWriter) Update(ctx context.Context, row *typesv1.Choice, rev Choic
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
 func (w ChoiceWriter) Mutate(ctx context.Context, key ChoiceKey, f func(row *typesv1.Choice, exists bool) (*typesv1.Choice, error)) (ChoiceRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
 
-// Delete removes the row at key. A missing row is no error, except with fold.At. fold.Purge removes its earlier values too.
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
 func (w ChoiceWriter) Delete(ctx context.Context, key ChoiceKey, opts ...runtime.DeleteOption) error {
 	return w.Writer.Delete(ctx, key, opts...)
 }

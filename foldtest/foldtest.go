@@ -2,7 +2,7 @@
 // testing/synctest bubble.
 //
 // This is a whole main_test.go for a project from "protoc-gen-fold init". Replace example.com/edge with your module's
-// path.
+// path, and run "go mod tidy".
 //
 //	package main
 //

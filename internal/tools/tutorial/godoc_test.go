@@ -19,7 +19,7 @@ func goDocSteps(t *testing.T) []step {
 		{file: "main.go", text: wholeExample(t, "doc.go")},
 		{file: "main_test.go", text: wholeExample(t, "foldtest/foldtest.go")},
 		{commands: "go run .", prints: []string{"web:80 true"}},
-		{commands: "go test -vet=off .", prints: []string{"ok ..."}},
+		{commands: "go mod tidy\ngo test -vet=off .", prints: []string{"ok ..."}},
 	}
 }
 

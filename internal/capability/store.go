@@ -33,6 +33,8 @@ type Store struct {
 	Room func(size uint64) error
 	// Usage estimates the disk space of a range of keys.
 	Usage progress.Usage
+	// BeginScan tells the store that it is only read sequentially until end is called, so it need not cache blocks.
+	BeginScan func() (end func())
 	// Adopt replaces the store, which is empty, with the Pebble files in dir. That ends the store's fold, so after a
 	// success it returns the error of ctx. It is nil unless somebody starts the fold again.
 	Adopt func(ctx context.Context, dir string, a layout.Adoption) error

@@ -26,15 +26,26 @@ func (c *Counter) Add(key []byte, counts bool) (more bool) {
 	if counts {
 		c.N++
 	}
-	if c.seen++; c.seen%exactKeys != 0 || c.Usage == nil || c.N == 0 {
+	if c.seen++; c.seen%exactKeys != 0 || c.N == 0 {
 		return true
 	}
+	return !c.Extrapolate(key)
+}
+
+// Extrapolate replaces N, the count of the keys up to key, with an estimate for all of Bounds. It returns false, and
+// leaves N as it is, if the disk space of those keys is unknown.
+func (c *Counter) Extrapolate(key []byte) bool {
+	if c.Usage == nil {
+		return false
+	}
+
 	part := c.Usage(c.Bounds.Lower, key)
 	if part == 0 {
-		return true
+		return false
 	}
+
 	c.N = max(c.N, uint64(float64(c.N)*float64(c.Usage(c.Bounds.Lower, c.Bounds.Upper))/float64(part)))
-	return false
+	return true
 }
 
 // Count returns a Counter's result for the keys of g for which counts is true. A nil counts takes every key.

@@ -42,6 +42,7 @@ type Memory struct {
 	limitErr  error // why total may be too large
 	warned    bool
 	stores    int64
+	scans     int64 // the stores that are being scanned; see beginScan
 	memTables int64 // the most that the stores' memtables take, unless a flush falls behind
 	allocated int64 // what they took when they were last measured
 	blocks    *pebble.Cache
@@ -66,6 +67,8 @@ const (
 	// blockCost is the memory that a byte of cached blocks takes while blocks are being replaced. With cgo, freed blocks stay
 	// in the malloc arena of each thread; without, they wait for the collector.
 	blockCost = 3
+	// scanBlockBytes is the size of the cache during a scan, which reads only index blocks more than once.
+	scanBlockBytes = 1 << 20
 )
 
 // warnOfLimit logs once that the container's limit can't be read. A store that logs nothing leaves that to the next.
@@ -182,6 +185,29 @@ func (m *Memory) tune() {
 	if m.crowded() {
 		memTables = m.allocated
 	}
+
+	blocks := m.left() / blockCost
+	if m.scans == m.stores {
+		blocks = min(blocks, scanBlockBytes)
+	}
+
 	m.unreserve() // first, since both reservations together would empty the cache
-	m.unreserve = m.blocks.Reserve(int(max(m.blocks.MaxSize()-memTables-m.left()/blockCost, 0)))
+	m.unreserve = m.blocks.Reserve(int(max(m.blocks.MaxSize()-memTables-blocks, 0)))
+}
+
+// beginScan implements capability.Store.BeginScan. Pebble's iterators can't bypass the cache, so it shrinks the cache
+// instead, but only while no other store needs it.
+func (m *Memory) beginScan() (end func()) {
+	m.addScans(1)
+	return func() { m.addScans(-1) }
+}
+
+func (m *Memory) addScans(n int64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	m.scans += n
+	if m.stores > 0 {
+		m.tune()
+	}
 }

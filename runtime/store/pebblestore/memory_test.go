@@ -91,6 +91,43 @@ func TestCrowdedCachesShrink(t *testing.T) {
 	}
 }
 
+func TestScanFillsTheCacheOnlyIfAnotherStoreNeedsIt(t *testing.T) {
+	const rows = 3000 // 6 MiB
+	m := &Memory{Bytes: 64 << 20}
+	s := openWithin(t, m)
+	if err := s.Apply(t.Context(), wideRows(rows), kv.CursorAt(1)); err != nil {
+		t.Fatal(err)
+	}
+	if err := s.Settle(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+
+	scan := func(when string, wantFilled bool) {
+		t.Helper()
+		err := store.EachValue(t.Context(), s, []byte{byte(store.SpaceData)}, func(_, _ []byte) error { return nil })
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		size := m.blocks.Size()
+		if filled := size > 5<<20; filled != wantFilled {
+			t.Errorf("%s, the cache has %d bytes; want more than 5 MiB: %t", when, size, wantFilled)
+		}
+	}
+
+	end := capability.Of(s).BeginScan()
+	scan("during a scan", false)
+	end()
+	scan("after the scan", true)
+
+	defer capability.Of(s).BeginScan()()
+	other := openWithin(t, m)
+	scan("beside another store", true)
+
+	defer capability.Of(other).BeginScan()()
+	scan("while both are scanned", false)
+}
+
 func canceled(t *testing.T) context.Context {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()

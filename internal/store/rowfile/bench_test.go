@@ -31,11 +31,23 @@ func BenchmarkGet(b *testing.B) {
 	if err := r.build(b.Context()); err != nil {
 		b.Fatal(err)
 	}
-	for i, name := range []string{"present", "absent"} {
-		b.Run(name, func(b *testing.B) {
+	for _, c := range []struct {
+		name        string
+		firstKey    int
+		pausedUntil int64
+	}{
+		{name: "present"},
+		{name: "absent", firstKey: rows},
+		{name: "paused", pausedUntil: math.MaxInt64}, // as after the eviction of a page
+	} {
+		b.Run(c.name, func(b *testing.B) {
+			if m := r.file.Load().mapped; m != nil {
+				m.pausedUntil.Store(c.pausedUntil)
+			}
+
 			var v store.Value
 			for b.Loop() {
-				r.Get(key(i*rows+rand.IntN(rows)), math.MaxUint64, &v)
+				r.Get(key(c.firstKey+rand.IntN(rows)), math.MaxUint64, &v)
 				v.Release()
 			}
 		})

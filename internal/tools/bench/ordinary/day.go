@@ -26,7 +26,7 @@ type day struct {
 	url, store string
 	bucket     *synthetic.Bucket
 	process    *rig.Process
-	follows    bool // a node of ours starts with fold.Follow
+	follows    bool // a node of ours decodes each row with fold.Follow, even if it fills no map
 	changes    int
 	complaints int
 }
@@ -62,13 +62,16 @@ func (d *day) measure(filled string) {
 	defer d.bucket.Close()
 
 	steps := []func(){
-		d.firstStart, d.idle, d.singleUpdates, d.ownWrites, d.startWithFollow, d.stopAndStart, d.killAndStart,
+		d.firstStart, d.idle, d.singleUpdates, d.ownWrites, d.stopAndStart, d.killAndStart,
 	}
 	if *short {
 		steps = []func(){d.firstStart, d.singleUpdates, d.stopAndStart}
 	}
 	if *flood {
 		steps = []func(){d.firstStart, d.reads, d.floodOfUpdates}
+	}
+	if *starts { // two restarts, since Pebble may compact during every second one
+		steps = []func(){d.firstStart, d.cleanRestart, d.cleanRestart}
 	}
 	for _, step := range steps {
 		step()
@@ -203,19 +206,19 @@ func (d *day) restart() (firstRead, caughtUp float64) {
 }
 
 const (
-	withFollow  = "Start with `Follow` after a stop, to the first read, ms"
 	afterKill   = "Start after `kill -9`, to the first read, ms"
 	inCrashLoop = "Worst of four starts in a crash loop, to the first read, ms"
 )
 
-// startWithFollow times a start that passes all stored rows to the program. The later starts only open the tables.
-func (d *day) startWithFollow() {
-	if d.ours && !d.stateless {
-		d.process.Stop()
-		firstRead, _ := d.restart()
-		d.note(withFollow, firstRead)
-		d.process.AwaitQuiet()
-	}
+// cleanRestart measures the time, the CPU and the memory of a start after a stop.
+func (d *day) cleanRestart() {
+	d.process.Stop()
+	d.follows = false
+
+	_, caughtUp := d.restart()
+	d.note("Restart with "+rig.Whole(d.missed())+" missed updates, ms", caughtUp)
+	d.note("CPU of that restart, ms", rig.Millis(d.process.CPU()))
+	d.note("Anonymous memory after it, MB", d.process.AnonymousMB())
 }
 
 func (d *day) stopAndStart() {
@@ -225,7 +228,7 @@ func (d *day) stopAndStart() {
 	d.note("Start after a stop, to the first read, ms", firstRead)
 	d.note("The same, until "+rig.Whole(d.missed())+" missed updates are applied, ms", caughtUp)
 	if d.stateless && !*short {
-		for _, line := range []string{withFollow, afterKill, inCrashLoop} {
+		for _, line := range []string{afterKill, inCrashLoop} {
 			d.note(line, firstRead)
 		}
 	}

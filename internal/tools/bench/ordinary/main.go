@@ -15,8 +15,9 @@ var (
 	sizes  = flag.String("rows", "100000,1000000", "sizes of the bucket, each a multiple of 40")
 	rounds = rig.Count("rounds", 3, "days for each side and size")
 	names  = flag.String("sides", "fold,indexed,watchall",
-		"any of fold, indexed, memory, memory-indexed, watchall, and slipstream's rocksdb and fjall")
+		"any of fold, map, indexed, memory, memory-indexed, watchall, and slipstream's rocksdb and fjall")
 	short      = flag.Bool("short", false, "measure only the first load, updates and one restart, as slipstream needs")
+	starts     = flag.Bool("starts", false, "measure only the first load and two restarts")
 	flood      = flag.Bool("flood", false, "measure only the first load, reads and a flood of updates")
 	pad        = flag.Int("pad", 0, "with -flood, more bytes in each route, which compress well")
 	slipstream = flag.String("slipstream", ".tmp/peers/release/slipbench", "slipstream's program")
@@ -33,6 +34,8 @@ func sideOf(name string) side {
 	switch name {
 	case "fold":
 		return side{name: name, column: "fold, no index", program: rig.Program("node"), ours: true}
+	case "map":
+		return side{name: name, column: "fold, into a map", program: rig.Program("node"), ours: true}
 	case "indexed":
 		return side{name: name, column: "fold, 3 indexes", program: rig.Program("node"), ours: true}
 	case "memory":

@@ -22,6 +22,7 @@ var (
 	sizes  = flag.String("rows", "100000,1000000", "numbers of routes, and of rules; each a multiple of 40")
 	rounds = rig.Count("rounds", 9, "passes for each figure")
 	length = flag.Duration("pass", 100*time.Millisecond, "CPU time of a pass")
+	disk   = flag.Bool("disk", false, "measure only the sides on disk")
 	role   = flag.String("role", "", "run as a child process: fill, or the name of a side")
 
 	ctx  = context.Background()
@@ -87,7 +88,9 @@ func measureSize() {
 	syscall.Sync()
 
 	c.run(onFold, onLMDB, onBolt)
-	c.run(resident, onStateDB)
+	if !*disk {
+		c.run(resident, onStateDB)
+	}
 }
 
 // comparison measures sides on the same rows.

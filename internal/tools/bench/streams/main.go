@@ -69,13 +69,15 @@ func compare() {
 	}
 	for round := range *rounds {
 		rig.Logf("round %d of %d", round+1, *rounds)
-		note("Records appended a second, in batches of 100 (JetStream: one by one)", n.batchRate(), b.rate(false))
+		table.Add("Records appended a second, in batches of 100", ours, n.batchRate())
+		table.Add("Records published a second, one by one", peer, b.rate(false))
 		note("Conditional appends of one record a second", n.matchRate(), b.rate(true))
 		publish := b.publishTime()
 		note("`Producer.Append` beside a publish, median, µs", n.producerTime(), publish)
 		note("`Client.Append` beside a publish, median, µs", n.oneShotTime(), publish)
 		note("`Decide` beside a publish, median, µs", n.decideTime(), publish)
-		note("Records read a second, from messages of 1,000 (JetStream: decodes nothing)", n.readRate(), b.readRate())
+		table.Add("Records read a second, from messages of 1,000", ours, n.readRate())
+		table.Add("The same without decoding them", peer, b.readRate())
 		table.Add("A page of 100 of those records at a scattered position, median, µs", ours, n.pageTime())
 		rate, peakMB := measureProjection(novaURL)
 		table.Add("Records projected onto 100,000 counters a second", ours, rate)

@@ -1,12 +1,14 @@
 // Command node is the README's program in a fleet. Its arguments are the server's URL, the store's directory,
 // "indexed" for the table with three indexes, "fold" for the one without, or "memory-indexed" or "memory" for those
-// with fold.InMemory, and "true" if it calls fold.Follow.
+// with fold.InMemory, and "true" if it calls fold.Follow. The side "map" always does, and reads from the map that it
+// fills. The others read from their stores.
 package main
 
 import (
 	"context"
 	"os"
 	"strings"
+	"sync"
 
 	"google.golang.org/protobuf/proto"
 
@@ -32,6 +34,16 @@ func main() {
 	options := []fold.Option{fold.Join("node", nil), observe}
 	if strings.HasPrefix(side, "memory") {
 		options = append(options, fold.InMemory())
+	}
+	if side == "map" {
+		routes := &routeMap{rows: map[unindexedv1fold.RouteKey]*unindexedv1.Route{}}
+		options = append(options, fold.Follow(routes.apply, unindexedv1fold.RouteDesc))
+		db := rig.Must(fold.Open(ctx, nc, dir, unindexedv1fold.Unindexed, options...))
+		routes.unindexed = unindexed(db.Tables)
+
+		script.Obey(nc, routes, progress)
+		rig.Check(db.Close())
+		return
 	}
 	if strings.HasSuffix(side, "indexed") {
 		if follows {
@@ -78,4 +90,29 @@ func (t unindexed) Has(domain string) bool {
 
 func (t unindexed) Put(domain, origin string) {
 	rig.Must(t.Route.Put(ctx, &unindexedv1.Route{Tenant: script.Tenant, Domain: domain, Origin: origin}))
+}
+
+// routeMap keeps the routes in a map, as command watchall does.
+type routeMap struct {
+	unindexed // for Put
+
+	mu   sync.Mutex
+	rows map[unindexedv1fold.RouteKey]*unindexedv1.Route
+}
+
+func (m *routeMap) apply(_ context.Context, c fold.Changes) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	for _, e := range fold.Events(c, unindexedv1fold.RouteDesc) {
+		m.rows[e.Key] = e.New
+	}
+	return nil
+}
+
+func (m *routeMap) Has(domain string) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	return m.rows[unindexedv1fold.RouteKey{Tenant: script.Tenant, Domain: domain}] != nil
 }

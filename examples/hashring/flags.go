@@ -31,10 +31,3 @@ func weightFlag(fs *flag.FlagSet, weight *uint32) {
 		return nil
 	})
 }
-
-// isSet reports whether the command line has the named flag.
-func isSet(fs *flag.FlagSet, name string) bool {
-	found := false
-	fs.Visit(func(f *flag.Flag) { found = found || f.Name == name })
-	return found
-}

@@ -41,9 +41,6 @@ func serve(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	if err := quickstart.ParseFlags(fs, args); err != nil {
 		return err
 	}
-	if server.Server == "" && isSet(fs, "server") { // usually an unset shell variable
-		return errors.New("--server is empty; pass a NATS URL, or leave out the flag to run the demo")
-	}
 
 	log := slog.New(slog.NewTextHandler(stderr, nil))
 	return server.Run(ctx, func(nc *nats.Conn, embedded, tmp string) (err error) {

@@ -1,6 +1,7 @@
 package quickstart
 
 import (
+	"errors"
 	"flag"
 	"fmt"
 )
@@ -21,7 +22,7 @@ func ParseArgs(fs *flag.FlagSet, words []string) (args []string, err error) {
 	}
 }
 
-// ParseFlags sets the flags of a command that takes no arguments. It fails if there is one.
+// ParseFlags sets the flags of a command that takes no arguments. It fails if there is one, or if --server is empty.
 func ParseFlags(fs *flag.FlagSet, words []string) error {
 	if err := fs.Parse(words); err != nil {
 		return err
@@ -29,5 +30,12 @@ func ParseFlags(fs *flag.FlagSet, words []string) error {
 	if fs.NArg() > 0 { // the error does not quote it, since it may be a URL with a password
 		return fmt.Errorf("%s takes only flags, but got an argument; -h lists the flags", fs.Name())
 	}
-	return nil
+
+	var err error
+	fs.Visit(func(f *flag.Flag) {
+		if f.Name == "server" && f.Value.String() == "" { // usually an unset shell variable
+			err = errors.New("--server is empty; pass a NATS URL, or leave out the flag to run the demo")
+		}
+	})
+	return err
 }

@@ -75,6 +75,9 @@ func Example_readAndWrite() {
 	fmt.Println(route.GetDomain(), ok, err)
 
 	move := func(r *routesv1.Route, exists bool) (*routesv1.Route, error) {
+		if !exists {
+			return nil, errors.New("no such route")
+		}
 		r.Origin = "web-2:80"
 		return r, nil
 	}
@@ -272,7 +275,10 @@ func ExampleDB_Sync() {
 		if route, ok, err := db.Tables.Route.Get(ctx, key); ok || err != nil {
 			return route, ok, err
 		}
-		if err := db.Sync(ctx); err != nil {
+
+		syncCtx, cancel := context.WithTimeout(ctx, 10*time.Second) // NATS may be down
+		defer cancel()
+		if err := db.Sync(syncCtx); err != nil {
 			return nil, false, err
 		}
 		return db.Tables.Route.Get(ctx, key)

@@ -48,7 +48,7 @@ func (e *emitter) types(g *jen.Group) {
 	e.describe(g, "*Option configures the table for a program that uses package runtime directly.")
 	g.Add(e.id("*Option")).Op("=").Add(fold("TableOption"))
 
-	comment(g, fmt.Sprintf("%s is for a runtime.Builder; with fold.Open, use fold.Follow. Embed %s, or use %s.",
+	comment(g, fmt.Sprintf("%s is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed %s, or use %s.",
 		hooks, e.name("Unimplemented*Hooks"), e.name("*HookFuncs")))
 	ctx := jen.Qual("context", "Context")
 	g.Id(hooks).Interface(

@@ -41,7 +41,7 @@ type (
 	FlagPrefix = runtime.Prefix[FlagKey]
 	// FlagOption configures the table for a program that uses package runtime directly.
 	FlagOption = runtime.TableOption
-	// FlagHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedFlagHooks, or use FlagHookFuncs.
+	// FlagHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedFlagHooks, or use FlagHookFuncs.
 	FlagHooks interface {
 		LoadFlag(context.Context, FlagRows) error     // once, before the first apply: the rows on disk
 		ApplyFlag(context.Context, []FlagEvent) error // the events of each commit, in revision order, before it

@@ -41,7 +41,7 @@ type (
 	OriginPrefix = runtime.Prefix[OriginKey]
 	// OriginOption configures the table for a program that uses package runtime directly.
 	OriginOption = runtime.TableOption
-	// OriginHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedOriginHooks, or use OriginHookFuncs.
+	// OriginHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedOriginHooks, or use OriginHookFuncs.
 	OriginHooks interface {
 		LoadOrigin(context.Context, OriginRows) error     // once, before the first apply: the rows on disk
 		ApplyOrigin(context.Context, []OriginEvent) error // the events of each commit, in revision order, before it

@@ -47,7 +47,7 @@ type (
 	AccountPrefix = runtime.Prefix[AccountKey]
 	// AccountOption configures the table for a program that uses package runtime directly.
 	AccountOption = runtime.TableOption
-	// AccountHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedAccountHooks, or use AccountHookFuncs.
+	// AccountHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedAccountHooks, or use AccountHookFuncs.
 	AccountHooks interface {
 		LoadAccount(context.Context, AccountRows) error     // once, before the first apply: the rows on disk
 		ApplyAccount(context.Context, []AccountEvent) error // the events of each commit, in revision order, before it
@@ -80,7 +80,7 @@ type (
 	ReceiptPrefix = runtime.Prefix[ReceiptKey]
 	// ReceiptOption configures the table for a program that uses package runtime directly.
 	ReceiptOption = runtime.TableOption
-	// ReceiptHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedReceiptHooks, or use ReceiptHookFuncs.
+	// ReceiptHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedReceiptHooks, or use ReceiptHookFuncs.
 	ReceiptHooks interface {
 		LoadReceipt(context.Context, ReceiptRows) error     // once, before the first apply: the rows on disk
 		ApplyReceipt(context.Context, []ReceiptEvent) error // the events of each commit, in revision order, before it

@@ -47,7 +47,7 @@ type (
 	MailPrefix = runtime.Prefix[MailKey]
 	// MailOption configures the table for a program that uses package runtime directly.
 	MailOption = runtime.TableOption
-	// MailHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedMailHooks, or use MailHookFuncs.
+	// MailHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedMailHooks, or use MailHookFuncs.
 	MailHooks interface {
 		LoadMail(context.Context, MailRows) error     // once, before the first apply: the rows on disk
 		ApplyMail(context.Context, []MailEvent) error // the events of each commit, in revision order, before it
@@ -80,7 +80,7 @@ type (
 	RequestPrefix = runtime.Prefix[RequestKey]
 	// RequestOption configures the table for a program that uses package runtime directly.
 	RequestOption = runtime.TableOption
-	// RequestHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedRequestHooks, or use RequestHookFuncs.
+	// RequestHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRequestHooks, or use RequestHookFuncs.
 	RequestHooks interface {
 		LoadRequest(context.Context, RequestRows) error     // once, before the first apply: the rows on disk
 		ApplyRequest(context.Context, []RequestEvent) error // the events of each commit, in revision order, before it

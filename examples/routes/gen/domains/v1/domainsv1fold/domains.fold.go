@@ -41,7 +41,7 @@ type (
 	DomainPrefix = runtime.Prefix[DomainKey]
 	// DomainOption configures the table for a program that uses package runtime directly.
 	DomainOption = runtime.TableOption
-	// DomainHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedDomainHooks, or use DomainHookFuncs.
+	// DomainHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedDomainHooks, or use DomainHookFuncs.
 	DomainHooks interface {
 		LoadDomain(context.Context, DomainRows) error     // once, before the first apply: the rows on disk
 		ApplyDomain(context.Context, []DomainEvent) error // the events of each commit, in revision order, before it
@@ -79,7 +79,7 @@ type (
 	CertPrefix = runtime.Prefix[CertKey]
 	// CertOption configures the table for a program that uses package runtime directly.
 	CertOption = runtime.TableOption
-	// CertHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedCertHooks, or use CertHookFuncs.
+	// CertHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedCertHooks, or use CertHookFuncs.
 	CertHooks interface {
 		LoadCert(context.Context, CertRows) error     // once, before the first apply: the rows on disk
 		ApplyCert(context.Context, []CertEvent) error // the events of each commit, in revision order, before it

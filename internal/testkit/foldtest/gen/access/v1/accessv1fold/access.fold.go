@@ -41,7 +41,7 @@ type (
 	CredentialPrefix = runtime.Prefix[CredentialKey]
 	// CredentialOption configures the table for a program that uses package runtime directly.
 	CredentialOption = runtime.TableOption
-	// CredentialHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedCredentialHooks, or use CredentialHookFuncs.
+	// CredentialHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedCredentialHooks, or use CredentialHookFuncs.
 	CredentialHooks interface {
 		LoadCredential(context.Context, CredentialRows) error     // once, before the first apply: the rows on disk
 		ApplyCredential(context.Context, []CredentialEvent) error // the events of each commit, in revision order, before it

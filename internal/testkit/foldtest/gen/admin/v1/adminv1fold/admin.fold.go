@@ -40,7 +40,7 @@ type (
 	TenantPrefix = runtime.Prefix[TenantKey]
 	// TenantOption configures the table for a program that uses package runtime directly.
 	TenantOption = runtime.TableOption
-	// TenantHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedTenantHooks, or use TenantHookFuncs.
+	// TenantHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedTenantHooks, or use TenantHookFuncs.
 	TenantHooks interface {
 		LoadTenant(context.Context, TenantRows) error     // once, before the first apply: the rows on disk
 		ApplyTenant(context.Context, []TenantEvent) error // the events of each commit, in revision order, before it
@@ -77,7 +77,7 @@ type (
 	AppPrefix = runtime.Prefix[AppKey]
 	// AppOption configures the table for a program that uses package runtime directly.
 	AppOption = runtime.TableOption
-	// AppHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedAppHooks, or use AppHookFuncs.
+	// AppHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedAppHooks, or use AppHookFuncs.
 	AppHooks interface {
 		LoadApp(context.Context, AppRows) error     // once, before the first apply: the rows on disk
 		ApplyApp(context.Context, []AppEvent) error // the events of each commit, in revision order, before it

@@ -41,7 +41,7 @@ type (
 	BinaryPrefix = runtime.Prefix[BinaryKey]
 	// BinaryOption configures the table for a program that uses package runtime directly.
 	BinaryOption = runtime.TableOption
-	// BinaryHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedBinaryHooks, or use BinaryHookFuncs.
+	// BinaryHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedBinaryHooks, or use BinaryHookFuncs.
 	BinaryHooks interface {
 		LoadBinary(context.Context, BinaryRows) error     // once, before the first apply: the rows on disk
 		ApplyBinary(context.Context, []BinaryEvent) error // the events of each commit, in revision order, before it
@@ -82,7 +82,7 @@ type (
 	JsonPrefix = runtime.Prefix[JsonKey]
 	// JsonOption configures the table for a program that uses package runtime directly.
 	JsonOption = runtime.TableOption
-	// JsonHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedJsonHooks, or use JsonHookFuncs.
+	// JsonHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedJsonHooks, or use JsonHookFuncs.
 	JsonHooks interface {
 		LoadJson(context.Context, JsonRows) error     // once, before the first apply: the rows on disk
 		ApplyJson(context.Context, []JsonEvent) error // the events of each commit, in revision order, before it
@@ -123,7 +123,7 @@ type (
 	JsonFilledPrefix = runtime.Prefix[JsonFilledKey]
 	// JsonFilledOption configures the table for a program that uses package runtime directly.
 	JsonFilledOption = runtime.TableOption
-	// JsonFilledHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedJsonFilledHooks, or use JsonFilledHookFuncs.
+	// JsonFilledHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedJsonFilledHooks, or use JsonFilledHookFuncs.
 	JsonFilledHooks interface {
 		LoadJsonFilled(context.Context, JsonFilledRows) error     // once, before the first apply: the rows on disk
 		ApplyJsonFilled(context.Context, []JsonFilledEvent) error // the events of each commit, in revision order, before it
@@ -161,7 +161,7 @@ type (
 	SharedPrefix = runtime.Prefix[SharedKey]
 	// SharedOption configures the table for a program that uses package runtime directly.
 	SharedOption = runtime.TableOption
-	// SharedHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedSharedHooks, or use SharedHookFuncs.
+	// SharedHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedSharedHooks, or use SharedHookFuncs.
 	SharedHooks interface {
 		LoadShared(context.Context, SharedRows) error     // once, before the first apply: the rows on disk
 		ApplyShared(context.Context, []SharedEvent) error // the events of each commit, in revision order, before it
@@ -202,7 +202,7 @@ type (
 	RawBytesPrefix = runtime.Prefix[RawBytesKey]
 	// RawBytesOption configures the table for a program that uses package runtime directly.
 	RawBytesOption = runtime.TableOption
-	// RawBytesHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedRawBytesHooks, or use RawBytesHookFuncs.
+	// RawBytesHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRawBytesHooks, or use RawBytesHookFuncs.
 	RawBytesHooks interface {
 		LoadRawBytes(context.Context, RawBytesRows) error     // once, before the first apply: the rows on disk
 		ApplyRawBytes(context.Context, []RawBytesEvent) error // the events of each commit, in revision order, before it
@@ -240,7 +240,7 @@ type (
 	RawTextPrefix = runtime.Prefix[RawTextKey]
 	// RawTextOption configures the table for a program that uses package runtime directly.
 	RawTextOption = runtime.TableOption
-	// RawTextHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedRawTextHooks, or use RawTextHookFuncs.
+	// RawTextHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRawTextHooks, or use RawTextHookFuncs.
 	RawTextHooks interface {
 		LoadRawText(context.Context, RawTextRows) error     // once, before the first apply: the rows on disk
 		ApplyRawText(context.Context, []RawTextEvent) error // the events of each commit, in revision order, before it
@@ -278,7 +278,7 @@ type (
 	RawOnePrefix = runtime.Prefix[RawOneKey]
 	// RawOneOption configures the table for a program that uses package runtime directly.
 	RawOneOption = runtime.TableOption
-	// RawOneHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedRawOneHooks, or use RawOneHookFuncs.
+	// RawOneHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRawOneHooks, or use RawOneHookFuncs.
 	RawOneHooks interface {
 		LoadRawOne(context.Context, RawOneRows) error     // once, before the first apply: the rows on disk
 		ApplyRawOne(context.Context, []RawOneEvent) error // the events of each commit, in revision order, before it
@@ -316,7 +316,7 @@ type (
 	AnyRawPrefix = runtime.Prefix[AnyRawKey]
 	// AnyRawOption configures the table for a program that uses package runtime directly.
 	AnyRawOption = runtime.TableOption
-	// AnyRawHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedAnyRawHooks, or use AnyRawHookFuncs.
+	// AnyRawHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedAnyRawHooks, or use AnyRawHookFuncs.
 	AnyRawHooks interface {
 		LoadAnyRaw(context.Context, AnyRawRows) error     // once, before the first apply: the rows on disk
 		ApplyAnyRaw(context.Context, []AnyRawEvent) error // the events of each commit, in revision order, before it
@@ -354,7 +354,7 @@ type (
 	AnyJsonPrefix = runtime.Prefix[AnyJsonKey]
 	// AnyJsonOption configures the table for a program that uses package runtime directly.
 	AnyJsonOption = runtime.TableOption
-	// AnyJsonHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedAnyJsonHooks, or use AnyJsonHookFuncs.
+	// AnyJsonHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedAnyJsonHooks, or use AnyJsonHookFuncs.
 	AnyJsonHooks interface {
 		LoadAnyJson(context.Context, AnyJsonRows) error     // once, before the first apply: the rows on disk
 		ApplyAnyJson(context.Context, []AnyJsonEvent) error // the events of each commit, in revision order, before it
@@ -392,7 +392,7 @@ type (
 	AnyBinaryPrefix = runtime.Prefix[AnyBinaryKey]
 	// AnyBinaryOption configures the table for a program that uses package runtime directly.
 	AnyBinaryOption = runtime.TableOption
-	// AnyBinaryHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedAnyBinaryHooks, or use AnyBinaryHookFuncs.
+	// AnyBinaryHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedAnyBinaryHooks, or use AnyBinaryHookFuncs.
 	AnyBinaryHooks interface {
 		LoadAnyBinary(context.Context, AnyBinaryRows) error     // once, before the first apply: the rows on disk
 		ApplyAnyBinary(context.Context, []AnyBinaryEvent) error // the events of each commit, in revision order, before it
@@ -430,7 +430,7 @@ type (
 	CheckedPrefix = runtime.Prefix[CheckedKey]
 	// CheckedOption configures the table for a program that uses package runtime directly.
 	CheckedOption = runtime.TableOption
-	// CheckedHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedCheckedHooks, or use CheckedHookFuncs.
+	// CheckedHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedCheckedHooks, or use CheckedHookFuncs.
 	CheckedHooks interface {
 		LoadChecked(context.Context, CheckedRows) error     // once, before the first apply: the rows on disk
 		ApplyChecked(context.Context, []CheckedEvent) error // the events of each commit, in revision order, before it
@@ -468,7 +468,7 @@ type (
 	CheckedFilledPrefix = runtime.Prefix[CheckedFilledKey]
 	// CheckedFilledOption configures the table for a program that uses package runtime directly.
 	CheckedFilledOption = runtime.TableOption
-	// CheckedFilledHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedCheckedFilledHooks, or use CheckedFilledHookFuncs.
+	// CheckedFilledHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedCheckedFilledHooks, or use CheckedFilledHookFuncs.
 	CheckedFilledHooks interface {
 		LoadCheckedFilled(context.Context, CheckedFilledRows) error     // once, before the first apply: the rows on disk
 		ApplyCheckedFilled(context.Context, []CheckedFilledEvent) error // the events of each commit, in revision order, before it
@@ -506,7 +506,7 @@ type (
 	CheckedHaltPrefix = runtime.Prefix[CheckedHaltKey]
 	// CheckedHaltOption configures the table for a program that uses package runtime directly.
 	CheckedHaltOption = runtime.TableOption
-	// CheckedHaltHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedCheckedHaltHooks, or use CheckedHaltHookFuncs.
+	// CheckedHaltHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedCheckedHaltHooks, or use CheckedHaltHookFuncs.
 	CheckedHaltHooks interface {
 		LoadCheckedHalt(context.Context, CheckedHaltRows) error     // once, before the first apply: the rows on disk
 		ApplyCheckedHalt(context.Context, []CheckedHaltEvent) error // the events of each commit, in revision order, before it

@@ -40,7 +40,7 @@ type (
 	StepOnePrefix = runtime.Prefix[StepOneKey]
 	// StepOneOption configures the table for a program that uses package runtime directly.
 	StepOneOption = runtime.TableOption
-	// StepOneHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedStepOneHooks, or use StepOneHookFuncs.
+	// StepOneHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedStepOneHooks, or use StepOneHookFuncs.
 	StepOneHooks interface {
 		LoadStepOne(context.Context, StepOneRows) error     // once, before the first apply: the rows on disk
 		ApplyStepOne(context.Context, []StepOneEvent) error // the events of each commit, in revision order, before it
@@ -77,7 +77,7 @@ type (
 	StepTwoPrefix = runtime.Prefix[StepTwoKey]
 	// StepTwoOption configures the table for a program that uses package runtime directly.
 	StepTwoOption = runtime.TableOption
-	// StepTwoHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedStepTwoHooks, or use StepTwoHookFuncs.
+	// StepTwoHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedStepTwoHooks, or use StepTwoHookFuncs.
 	StepTwoHooks interface {
 		LoadStepTwo(context.Context, StepTwoRows) error     // once, before the first apply: the rows on disk
 		ApplyStepTwo(context.Context, []StepTwoEvent) error // the events of each commit, in revision order, before it
@@ -114,7 +114,7 @@ type (
 	StepThreePrefix = runtime.Prefix[StepThreeKey]
 	// StepThreeOption configures the table for a program that uses package runtime directly.
 	StepThreeOption = runtime.TableOption
-	// StepThreeHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedStepThreeHooks, or use StepThreeHookFuncs.
+	// StepThreeHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedStepThreeHooks, or use StepThreeHookFuncs.
 	StepThreeHooks interface {
 		LoadStepThree(context.Context, StepThreeRows) error     // once, before the first apply: the rows on disk
 		ApplyStepThree(context.Context, []StepThreeEvent) error // the events of each commit, in revision order, before it
@@ -151,7 +151,7 @@ type (
 	StepFourPrefix = runtime.Prefix[StepFourKey]
 	// StepFourOption configures the table for a program that uses package runtime directly.
 	StepFourOption = runtime.TableOption
-	// StepFourHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedStepFourHooks, or use StepFourHookFuncs.
+	// StepFourHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedStepFourHooks, or use StepFourHookFuncs.
 	StepFourHooks interface {
 		LoadStepFour(context.Context, StepFourRows) error     // once, before the first apply: the rows on disk
 		ApplyStepFour(context.Context, []StepFourEvent) error // the events of each commit, in revision order, before it

@@ -41,7 +41,7 @@ type (
 	RoutePrefix = runtime.Prefix[RouteKey]
 	// RouteOption configures the table for a program that uses package runtime directly.
 	RouteOption = runtime.TableOption
-	// RouteHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedRouteHooks, or use RouteHookFuncs.
+	// RouteHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRouteHooks, or use RouteHookFuncs.
 	RouteHooks interface {
 		LoadRoute(context.Context, RouteRows) error     // once, before the first apply: the rows on disk
 		ApplyRoute(context.Context, []RouteEvent) error // the events of each commit, in revision order, before it
@@ -79,7 +79,7 @@ type (
 	RouteMetaPrefix = runtime.Prefix[RouteMetaKey]
 	// RouteMetaOption configures the table for a program that uses package runtime directly.
 	RouteMetaOption = runtime.TableOption
-	// RouteMetaHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedRouteMetaHooks, or use RouteMetaHookFuncs.
+	// RouteMetaHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRouteMetaHooks, or use RouteMetaHookFuncs.
 	RouteMetaHooks interface {
 		LoadRouteMeta(context.Context, RouteMetaRows) error     // once, before the first apply: the rows on disk
 		ApplyRouteMeta(context.Context, []RouteMetaEvent) error // the events of each commit, in revision order, before it
@@ -117,7 +117,7 @@ type (
 	SettingsPrefix = runtime.Prefix[SettingsKey]
 	// SettingsOption configures the table for a program that uses package runtime directly.
 	SettingsOption = runtime.TableOption
-	// SettingsHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedSettingsHooks, or use SettingsHookFuncs.
+	// SettingsHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedSettingsHooks, or use SettingsHookFuncs.
 	SettingsHooks interface {
 		LoadSettings(context.Context, SettingsRows) error     // once, before the first apply: the rows on disk
 		ApplySettings(context.Context, []SettingsEvent) error // the events of each commit, in revision order, before it
@@ -158,7 +158,7 @@ type (
 	SessionPrefix = runtime.Prefix[SessionKey]
 	// SessionOption configures the table for a program that uses package runtime directly.
 	SessionOption = runtime.TableOption
-	// SessionHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedSessionHooks, or use SessionHookFuncs.
+	// SessionHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedSessionHooks, or use SessionHookFuncs.
 	SessionHooks interface {
 		LoadSession(context.Context, SessionRows) error     // once, before the first apply: the rows on disk
 		ApplySession(context.Context, []SessionEvent) error // the events of each commit, in revision order, before it
@@ -196,7 +196,7 @@ type (
 	DroppedPrefix = runtime.Prefix[DroppedKey]
 	// DroppedOption configures the table for a program that uses package runtime directly.
 	DroppedOption = runtime.TableOption
-	// DroppedHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedDroppedHooks, or use DroppedHookFuncs.
+	// DroppedHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedDroppedHooks, or use DroppedHookFuncs.
 	DroppedHooks interface {
 		LoadDropped(context.Context, DroppedRows) error     // once, before the first apply: the rows on disk
 		ApplyDropped(context.Context, []DroppedEvent) error // the events of each commit, in revision order, before it
@@ -234,7 +234,7 @@ type (
 	HaltedPrefix = runtime.Prefix[HaltedKey]
 	// HaltedOption configures the table for a program that uses package runtime directly.
 	HaltedOption = runtime.TableOption
-	// HaltedHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedHaltedHooks, or use HaltedHookFuncs.
+	// HaltedHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedHaltedHooks, or use HaltedHookFuncs.
 	HaltedHooks interface {
 		LoadHalted(context.Context, HaltedRows) error     // once, before the first apply: the rows on disk
 		ApplyHalted(context.Context, []HaltedEvent) error // the events of each commit, in revision order, before it
@@ -272,7 +272,7 @@ type (
 	DocPrefix = runtime.Prefix[DocKey]
 	// DocOption configures the table for a program that uses package runtime directly.
 	DocOption = runtime.TableOption
-	// DocHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedDocHooks, or use DocHookFuncs.
+	// DocHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedDocHooks, or use DocHookFuncs.
 	DocHooks interface {
 		LoadDoc(context.Context, DocRows) error     // once, before the first apply: the rows on disk
 		ApplyDoc(context.Context, []DocEvent) error // the events of each commit, in revision order, before it
@@ -310,7 +310,7 @@ type (
 	UnsetPrefix = runtime.Prefix[UnsetKey]
 	// UnsetOption configures the table for a program that uses package runtime directly.
 	UnsetOption = runtime.TableOption
-	// UnsetHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedUnsetHooks, or use UnsetHookFuncs.
+	// UnsetHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedUnsetHooks, or use UnsetHookFuncs.
 	UnsetHooks interface {
 		LoadUnset(context.Context, UnsetRows) error     // once, before the first apply: the rows on disk
 		ApplyUnset(context.Context, []UnsetEvent) error // the events of each commit, in revision order, before it
@@ -348,7 +348,7 @@ type (
 	ForeignPrefix = runtime.Prefix[ForeignKey]
 	// ForeignOption configures the table for a program that uses package runtime directly.
 	ForeignOption = runtime.TableOption
-	// ForeignHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedForeignHooks, or use ForeignHookFuncs.
+	// ForeignHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedForeignHooks, or use ForeignHookFuncs.
 	ForeignHooks interface {
 		LoadForeign(context.Context, ForeignRows) error     // once, before the first apply: the rows on disk
 		ApplyForeign(context.Context, []ForeignEvent) error // the events of each commit, in revision order, before it
@@ -386,7 +386,7 @@ type (
 	OverlappingPrefix = runtime.Prefix[OverlappingKey]
 	// OverlappingOption configures the table for a program that uses package runtime directly.
 	OverlappingOption = runtime.TableOption
-	// OverlappingHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedOverlappingHooks, or use OverlappingHookFuncs.
+	// OverlappingHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedOverlappingHooks, or use OverlappingHookFuncs.
 	OverlappingHooks interface {
 		LoadOverlapping(context.Context, OverlappingRows) error     // once, before the first apply: the rows on disk
 		ApplyOverlapping(context.Context, []OverlappingEvent) error // the events of each commit, in revision order, before it

@@ -41,7 +41,7 @@ type (
 	RulePrefix = runtime.Prefix[RuleKey]
 	// RuleOption configures the table for a program that uses package runtime directly.
 	RuleOption = runtime.TableOption
-	// RuleHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedRuleHooks, or use RuleHookFuncs.
+	// RuleHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRuleHooks, or use RuleHookFuncs.
 	RuleHooks interface {
 		LoadRule(context.Context, RuleRows) error     // once, before the first apply: the rows on disk
 		ApplyRule(context.Context, []RuleEvent) error // the events of each commit, in revision order, before it
@@ -79,7 +79,7 @@ type (
 	TunnelPrefix = runtime.Prefix[TunnelKey]
 	// TunnelOption configures the table for a program that uses package runtime directly.
 	TunnelOption = runtime.TableOption
-	// TunnelHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedTunnelHooks, or use TunnelHookFuncs.
+	// TunnelHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedTunnelHooks, or use TunnelHookFuncs.
 	TunnelHooks interface {
 		LoadTunnel(context.Context, TunnelRows) error     // once, before the first apply: the rows on disk
 		ApplyTunnel(context.Context, []TunnelEvent) error // the events of each commit, in revision order, before it
@@ -117,7 +117,7 @@ type (
 	ClaimPrefix = runtime.Prefix[ClaimKey]
 	// ClaimOption configures the table for a program that uses package runtime directly.
 	ClaimOption = runtime.TableOption
-	// ClaimHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedClaimHooks, or use ClaimHookFuncs.
+	// ClaimHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedClaimHooks, or use ClaimHookFuncs.
 	ClaimHooks interface {
 		LoadClaim(context.Context, ClaimRows) error     // once, before the first apply: the rows on disk
 		ApplyClaim(context.Context, []ClaimEvent) error // the events of each commit, in revision order, before it

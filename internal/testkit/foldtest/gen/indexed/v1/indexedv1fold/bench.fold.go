@@ -40,7 +40,7 @@ type (
 	RouteOnePrefix = runtime.Prefix[RouteOneKey]
 	// RouteOneOption configures the table for a program that uses package runtime directly.
 	RouteOneOption = runtime.TableOption
-	// RouteOneHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedRouteOneHooks, or use RouteOneHookFuncs.
+	// RouteOneHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRouteOneHooks, or use RouteOneHookFuncs.
 	RouteOneHooks interface {
 		LoadRouteOne(context.Context, RouteOneRows) error     // once, before the first apply: the rows on disk
 		ApplyRouteOne(context.Context, []RouteOneEvent) error // the events of each commit, in revision order, before it
@@ -77,7 +77,7 @@ type (
 	RouteThreePrefix = runtime.Prefix[RouteThreeKey]
 	// RouteThreeOption configures the table for a program that uses package runtime directly.
 	RouteThreeOption = runtime.TableOption
-	// RouteThreeHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedRouteThreeHooks, or use RouteThreeHookFuncs.
+	// RouteThreeHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRouteThreeHooks, or use RouteThreeHookFuncs.
 	RouteThreeHooks interface {
 		LoadRouteThree(context.Context, RouteThreeRows) error     // once, before the first apply: the rows on disk
 		ApplyRouteThree(context.Context, []RouteThreeEvent) error // the events of each commit, in revision order, before it

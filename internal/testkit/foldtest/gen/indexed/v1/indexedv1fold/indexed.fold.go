@@ -41,7 +41,7 @@ type (
 	HostPrefix = runtime.Prefix[HostKey]
 	// HostOption configures the table for a program that uses package runtime directly.
 	HostOption = runtime.TableOption
-	// HostHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedHostHooks, or use HostHookFuncs.
+	// HostHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedHostHooks, or use HostHookFuncs.
 	HostHooks interface {
 		LoadHost(context.Context, HostRows) error     // once, before the first apply: the rows on disk
 		ApplyHost(context.Context, []HostEvent) error // the events of each commit, in revision order, before it
@@ -79,7 +79,7 @@ type (
 	HostNotePrefix = runtime.Prefix[HostNoteKey]
 	// HostNoteOption configures the table for a program that uses package runtime directly.
 	HostNoteOption = runtime.TableOption
-	// HostNoteHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedHostNoteHooks, or use HostNoteHookFuncs.
+	// HostNoteHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedHostNoteHooks, or use HostNoteHookFuncs.
 	HostNoteHooks interface {
 		LoadHostNote(context.Context, HostNoteRows) error     // once, before the first apply: the rows on disk
 		ApplyHostNote(context.Context, []HostNoteEvent) error // the events of each commit, in revision order, before it
@@ -117,7 +117,7 @@ type (
 	TaggedPrefix = runtime.Prefix[TaggedKey]
 	// TaggedOption configures the table for a program that uses package runtime directly.
 	TaggedOption = runtime.TableOption
-	// TaggedHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedTaggedHooks, or use TaggedHookFuncs.
+	// TaggedHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedTaggedHooks, or use TaggedHookFuncs.
 	TaggedHooks interface {
 		LoadTagged(context.Context, TaggedRows) error     // once, before the first apply: the rows on disk
 		ApplyTagged(context.Context, []TaggedEvent) error // the events of each commit, in revision order, before it
@@ -159,7 +159,7 @@ type (
 	LeasePrefix = runtime.Prefix[LeaseKey]
 	// LeaseOption configures the table for a program that uses package runtime directly.
 	LeaseOption = runtime.TableOption
-	// LeaseHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedLeaseHooks, or use LeaseHookFuncs.
+	// LeaseHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedLeaseHooks, or use LeaseHookFuncs.
 	LeaseHooks interface {
 		LoadLease(context.Context, LeaseRows) error     // once, before the first apply: the rows on disk
 		ApplyLease(context.Context, []LeaseEvent) error // the events of each commit, in revision order, before it
@@ -197,7 +197,7 @@ type (
 	ModePrefix = runtime.Prefix[ModeKey]
 	// ModeOption configures the table for a program that uses package runtime directly.
 	ModeOption = runtime.TableOption
-	// ModeHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedModeHooks, or use ModeHookFuncs.
+	// ModeHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedModeHooks, or use ModeHookFuncs.
 	ModeHooks interface {
 		LoadMode(context.Context, ModeRows) error     // once, before the first apply: the rows on disk
 		ApplyMode(context.Context, []ModeEvent) error // the events of each commit, in revision order, before it
@@ -235,7 +235,7 @@ type (
 	PlainPrefix = runtime.Prefix[PlainKey]
 	// PlainOption configures the table for a program that uses package runtime directly.
 	PlainOption = runtime.TableOption
-	// PlainHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedPlainHooks, or use PlainHookFuncs.
+	// PlainHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedPlainHooks, or use PlainHookFuncs.
 	PlainHooks interface {
 		LoadPlain(context.Context, PlainRows) error     // once, before the first apply: the rows on disk
 		ApplyPlain(context.Context, []PlainEvent) error // the events of each commit, in revision order, before it
@@ -273,7 +273,7 @@ type (
 	DocPrefix = runtime.Prefix[DocKey]
 	// DocOption configures the table for a program that uses package runtime directly.
 	DocOption = runtime.TableOption
-	// DocHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedDocHooks, or use DocHookFuncs.
+	// DocHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedDocHooks, or use DocHookFuncs.
 	DocHooks interface {
 		LoadDoc(context.Context, DocRows) error     // once, before the first apply: the rows on disk
 		ApplyDoc(context.Context, []DocEvent) error // the events of each commit, in revision order, before it
@@ -311,7 +311,7 @@ type (
 	BlobPrefix = runtime.Prefix[BlobKey]
 	// BlobOption configures the table for a program that uses package runtime directly.
 	BlobOption = runtime.TableOption
-	// BlobHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedBlobHooks, or use BlobHookFuncs.
+	// BlobHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedBlobHooks, or use BlobHookFuncs.
 	BlobHooks interface {
 		LoadBlob(context.Context, BlobRows) error     // once, before the first apply: the rows on disk
 		ApplyBlob(context.Context, []BlobEvent) error // the events of each commit, in revision order, before it

@@ -41,7 +41,7 @@ type (
 	TextsPrefix = runtime.Prefix[TextsKey]
 	// TextsOption configures the table for a program that uses package runtime directly.
 	TextsOption = runtime.TableOption
-	// TextsHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedTextsHooks, or use TextsHookFuncs.
+	// TextsHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedTextsHooks, or use TextsHookFuncs.
 	TextsHooks interface {
 		LoadTexts(context.Context, TextsRows) error     // once, before the first apply: the rows on disk
 		ApplyTexts(context.Context, []TextsEvent) error // the events of each commit, in revision order, before it
@@ -79,7 +79,7 @@ type (
 	FilledTextsPrefix = runtime.Prefix[FilledTextsKey]
 	// FilledTextsOption configures the table for a program that uses package runtime directly.
 	FilledTextsOption = runtime.TableOption
-	// FilledTextsHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedFilledTextsHooks, or use FilledTextsHookFuncs.
+	// FilledTextsHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedFilledTextsHooks, or use FilledTextsHookFuncs.
 	FilledTextsHooks interface {
 		LoadFilledTexts(context.Context, FilledTextsRows) error     // once, before the first apply: the rows on disk
 		ApplyFilledTexts(context.Context, []FilledTextsEvent) error // the events of each commit, in revision order, before it
@@ -117,7 +117,7 @@ type (
 	FilledHexPrefix = runtime.Prefix[FilledHexKey]
 	// FilledHexOption configures the table for a program that uses package runtime directly.
 	FilledHexOption = runtime.TableOption
-	// FilledHexHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedFilledHexHooks, or use FilledHexHookFuncs.
+	// FilledHexHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedFilledHexHooks, or use FilledHexHookFuncs.
 	FilledHexHooks interface {
 		LoadFilledHex(context.Context, FilledHexRows) error     // once, before the first apply: the rows on disk
 		ApplyFilledHex(context.Context, []FilledHexEvent) error // the events of each commit, in revision order, before it
@@ -164,7 +164,7 @@ type (
 	NumbersPrefix = runtime.Prefix[NumbersKey]
 	// NumbersOption configures the table for a program that uses package runtime directly.
 	NumbersOption = runtime.TableOption
-	// NumbersHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedNumbersHooks, or use NumbersHookFuncs.
+	// NumbersHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedNumbersHooks, or use NumbersHookFuncs.
 	NumbersHooks interface {
 		LoadNumbers(context.Context, NumbersRows) error     // once, before the first apply: the rows on disk
 		ApplyNumbers(context.Context, []NumbersEvent) error // the events of each commit, in revision order, before it

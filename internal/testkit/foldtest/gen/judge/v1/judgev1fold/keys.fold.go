@@ -45,7 +45,7 @@ type (
 	TimesPrefix = runtime.Prefix[TimesKey]
 	// TimesOption configures the table for a program that uses package runtime directly.
 	TimesOption = runtime.TableOption
-	// TimesHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedTimesHooks, or use TimesHookFuncs.
+	// TimesHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedTimesHooks, or use TimesHookFuncs.
 	TimesHooks interface {
 		LoadTimes(context.Context, TimesRows) error     // once, before the first apply: the rows on disk
 		ApplyTimes(context.Context, []TimesEvent) error // the events of each commit, in revision order, before it
@@ -83,7 +83,7 @@ type (
 	UuidsPrefix = runtime.Prefix[UuidsKey]
 	// UuidsOption configures the table for a program that uses package runtime directly.
 	UuidsOption = runtime.TableOption
-	// UuidsHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedUuidsHooks, or use UuidsHookFuncs.
+	// UuidsHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedUuidsHooks, or use UuidsHookFuncs.
 	UuidsHooks interface {
 		LoadUuids(context.Context, UuidsRows) error     // once, before the first apply: the rows on disk
 		ApplyUuids(context.Context, []UuidsEvent) error // the events of each commit, in revision order, before it
@@ -128,7 +128,7 @@ type (
 	PlainPrefix = runtime.Prefix[PlainKey]
 	// PlainOption configures the table for a program that uses package runtime directly.
 	PlainOption = runtime.TableOption
-	// PlainHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedPlainHooks, or use PlainHookFuncs.
+	// PlainHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedPlainHooks, or use PlainHookFuncs.
 	PlainHooks interface {
 		LoadPlain(context.Context, PlainRows) error     // once, before the first apply: the rows on disk
 		ApplyPlain(context.Context, []PlainEvent) error // the events of each commit, in revision order, before it
@@ -172,7 +172,7 @@ type (
 	FilledKeysPrefix = runtime.Prefix[FilledKeysKey]
 	// FilledKeysOption configures the table for a program that uses package runtime directly.
 	FilledKeysOption = runtime.TableOption
-	// FilledKeysHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedFilledKeysHooks, or use FilledKeysHookFuncs.
+	// FilledKeysHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedFilledKeysHooks, or use FilledKeysHookFuncs.
 	FilledKeysHooks interface {
 		LoadFilledKeys(context.Context, FilledKeysRows) error     // once, before the first apply: the rows on disk
 		ApplyFilledKeys(context.Context, []FilledKeysEvent) error // the events of each commit, in revision order, before it
@@ -214,7 +214,7 @@ type (
 	LeasesPrefix = runtime.Prefix[LeasesKey]
 	// LeasesOption configures the table for a program that uses package runtime directly.
 	LeasesOption = runtime.TableOption
-	// LeasesHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedLeasesHooks, or use LeasesHookFuncs.
+	// LeasesHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedLeasesHooks, or use LeasesHookFuncs.
 	LeasesHooks interface {
 		LoadLeases(context.Context, LeasesRows) error     // once, before the first apply: the rows on disk
 		ApplyLeases(context.Context, []LeasesEvent) error // the events of each commit, in revision order, before it
@@ -252,7 +252,7 @@ type (
 	FilledLeasesPrefix = runtime.Prefix[FilledLeasesKey]
 	// FilledLeasesOption configures the table for a program that uses package runtime directly.
 	FilledLeasesOption = runtime.TableOption
-	// FilledLeasesHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedFilledLeasesHooks, or use FilledLeasesHookFuncs.
+	// FilledLeasesHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedFilledLeasesHooks, or use FilledLeasesHookFuncs.
 	FilledLeasesHooks interface {
 		LoadFilledLeases(context.Context, FilledLeasesRows) error     // once, before the first apply: the rows on disk
 		ApplyFilledLeases(context.Context, []FilledLeasesEvent) error // the events of each commit, in revision order, before it
@@ -290,7 +290,7 @@ type (
 	KeyOnlyPrefix = runtime.Prefix[KeyOnlyKey]
 	// KeyOnlyOption configures the table for a program that uses package runtime directly.
 	KeyOnlyOption = runtime.TableOption
-	// KeyOnlyHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedKeyOnlyHooks, or use KeyOnlyHookFuncs.
+	// KeyOnlyHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedKeyOnlyHooks, or use KeyOnlyHookFuncs.
 	KeyOnlyHooks interface {
 		LoadKeyOnly(context.Context, KeyOnlyRows) error     // once, before the first apply: the rows on disk
 		ApplyKeyOnly(context.Context, []KeyOnlyEvent) error // the events of each commit, in revision order, before it

@@ -44,7 +44,7 @@ type (
 	LazyPrefix = runtime.Prefix[LazyKey]
 	// LazyOption configures the table for a program that uses package runtime directly.
 	LazyOption = runtime.TableOption
-	// LazyHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedLazyHooks, or use LazyHookFuncs.
+	// LazyHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedLazyHooks, or use LazyHookFuncs.
 	LazyHooks interface {
 		LoadLazy(context.Context, LazyRows) error     // once, before the first apply: the rows on disk
 		ApplyLazy(context.Context, []LazyEvent) error // the events of each commit, in revision order, before it

@@ -46,7 +46,7 @@ type (
 	LegacyPrefix = runtime.Prefix[LegacyKey]
 	// LegacyOption configures the table for a program that uses package runtime directly.
 	LegacyOption = runtime.TableOption
-	// LegacyHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedLegacyHooks, or use LegacyHookFuncs.
+	// LegacyHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedLegacyHooks, or use LegacyHookFuncs.
 	LegacyHooks interface {
 		LoadLegacy(context.Context, LegacyRows) error     // once, before the first apply: the rows on disk
 		ApplyLegacy(context.Context, []LegacyEvent) error // the events of each commit, in revision order, before it
@@ -87,7 +87,7 @@ type (
 	LegacyFilledPrefix = runtime.Prefix[LegacyFilledKey]
 	// LegacyFilledOption configures the table for a program that uses package runtime directly.
 	LegacyFilledOption = runtime.TableOption
-	// LegacyFilledHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedLegacyFilledHooks, or use LegacyFilledHookFuncs.
+	// LegacyFilledHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedLegacyFilledHooks, or use LegacyFilledHookFuncs.
 	LegacyFilledHooks interface {
 		LoadLegacyFilled(context.Context, LegacyFilledRows) error     // once, before the first apply: the rows on disk
 		ApplyLegacyFilled(context.Context, []LegacyFilledEvent) error // the events of each commit, in revision order, before it

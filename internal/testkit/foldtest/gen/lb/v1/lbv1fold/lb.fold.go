@@ -40,7 +40,7 @@ type (
 	RoutePrefix = runtime.Prefix[RouteKey]
 	// RouteOption configures the table for a program that uses package runtime directly.
 	RouteOption = runtime.TableOption
-	// RouteHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedRouteHooks, or use RouteHookFuncs.
+	// RouteHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRouteHooks, or use RouteHookFuncs.
 	RouteHooks interface {
 		LoadRoute(context.Context, RouteRows) error     // once, before the first apply: the rows on disk
 		ApplyRoute(context.Context, []RouteEvent) error // the events of each commit, in revision order, before it
@@ -77,7 +77,7 @@ type (
 	BackendPrefix = runtime.Prefix[BackendKey]
 	// BackendOption configures the table for a program that uses package runtime directly.
 	BackendOption = runtime.TableOption
-	// BackendHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedBackendHooks, or use BackendHookFuncs.
+	// BackendHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedBackendHooks, or use BackendHookFuncs.
 	BackendHooks interface {
 		LoadBackend(context.Context, BackendRows) error     // once, before the first apply: the rows on disk
 		ApplyBackend(context.Context, []BackendEvent) error // the events of each commit, in revision order, before it

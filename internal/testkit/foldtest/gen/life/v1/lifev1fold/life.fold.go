@@ -41,7 +41,7 @@ type (
 	ItemPrefix = runtime.Prefix[ItemKey]
 	// ItemOption configures the table for a program that uses package runtime directly.
 	ItemOption = runtime.TableOption
-	// ItemHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedItemHooks, or use ItemHookFuncs.
+	// ItemHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedItemHooks, or use ItemHookFuncs.
 	ItemHooks interface {
 		LoadItem(context.Context, ItemRows) error     // once, before the first apply: the rows on disk
 		ApplyItem(context.Context, []ItemEvent) error // the events of each commit, in revision order, before it
@@ -79,7 +79,7 @@ type (
 	TunnelPrefix = runtime.Prefix[TunnelKey]
 	// TunnelOption configures the table for a program that uses package runtime directly.
 	TunnelOption = runtime.TableOption
-	// TunnelHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedTunnelHooks, or use TunnelHookFuncs.
+	// TunnelHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedTunnelHooks, or use TunnelHookFuncs.
 	TunnelHooks interface {
 		LoadTunnel(context.Context, TunnelRows) error     // once, before the first apply: the rows on disk
 		ApplyTunnel(context.Context, []TunnelEvent) error // the events of each commit, in revision order, before it
@@ -117,7 +117,7 @@ type (
 	OrderPrefix = runtime.Prefix[OrderKey]
 	// OrderOption configures the table for a program that uses package runtime directly.
 	OrderOption = runtime.TableOption
-	// OrderHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedOrderHooks, or use OrderHookFuncs.
+	// OrderHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedOrderHooks, or use OrderHookFuncs.
 	OrderHooks interface {
 		LoadOrder(context.Context, OrderRows) error     // once, before the first apply: the rows on disk
 		ApplyOrder(context.Context, []OrderEvent) error // the events of each commit, in revision order, before it

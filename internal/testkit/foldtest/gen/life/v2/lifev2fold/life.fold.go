@@ -41,7 +41,7 @@ type (
 	NotePrefix = runtime.Prefix[NoteKey]
 	// NoteOption configures the table for a program that uses package runtime directly.
 	NoteOption = runtime.TableOption
-	// NoteHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedNoteHooks, or use NoteHookFuncs.
+	// NoteHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedNoteHooks, or use NoteHookFuncs.
 	NoteHooks interface {
 		LoadNote(context.Context, NoteRows) error     // once, before the first apply: the rows on disk
 		ApplyNote(context.Context, []NoteEvent) error // the events of each commit, in revision order, before it

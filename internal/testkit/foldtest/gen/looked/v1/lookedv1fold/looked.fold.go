@@ -44,7 +44,7 @@ type (
 	ServicePrefix = runtime.Prefix[ServiceKey]
 	// ServiceOption configures the table for a program that uses package runtime directly.
 	ServiceOption = runtime.TableOption
-	// ServiceHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedServiceHooks, or use ServiceHookFuncs.
+	// ServiceHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedServiceHooks, or use ServiceHookFuncs.
 	ServiceHooks interface {
 		LoadService(context.Context, ServiceRows) error     // once, before the first apply: the rows on disk
 		ApplyService(context.Context, []ServiceEvent) error // the events of each commit, in revision order, before it
@@ -85,7 +85,7 @@ type (
 	RemarkPrefix = runtime.Prefix[RemarkKey]
 	// RemarkOption configures the table for a program that uses package runtime directly.
 	RemarkOption = runtime.TableOption
-	// RemarkHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedRemarkHooks, or use RemarkHookFuncs.
+	// RemarkHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRemarkHooks, or use RemarkHookFuncs.
 	RemarkHooks interface {
 		LoadRemark(context.Context, RemarkRows) error     // once, before the first apply: the rows on disk
 		ApplyRemark(context.Context, []RemarkEvent) error // the events of each commit, in revision order, before it

@@ -41,7 +41,7 @@ type (
 	SitePrefix = runtime.Prefix[SiteKey]
 	// SiteOption configures the table for a program that uses package runtime directly.
 	SiteOption = runtime.TableOption
-	// SiteHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedSiteHooks, or use SiteHookFuncs.
+	// SiteHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedSiteHooks, or use SiteHookFuncs.
 	SiteHooks interface {
 		LoadSite(context.Context, SiteRows) error     // once, before the first apply: the rows on disk
 		ApplySite(context.Context, []SiteEvent) error // the events of each commit, in revision order, before it
@@ -81,7 +81,7 @@ type (
 	ListenerPrefix = runtime.Prefix[ListenerKey]
 	// ListenerOption configures the table for a program that uses package runtime directly.
 	ListenerOption = runtime.TableOption
-	// ListenerHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedListenerHooks, or use ListenerHookFuncs.
+	// ListenerHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedListenerHooks, or use ListenerHookFuncs.
 	ListenerHooks interface {
 		LoadListener(context.Context, ListenerRows) error     // once, before the first apply: the rows on disk
 		ApplyListener(context.Context, []ListenerEvent) error // the events of each commit, in revision order, before it
@@ -118,7 +118,7 @@ type (
 	FilePrefix = runtime.Prefix[FileKey]
 	// FileOption configures the table for a program that uses package runtime directly.
 	FileOption = runtime.TableOption
-	// FileHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedFileHooks, or use FileHookFuncs.
+	// FileHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedFileHooks, or use FileHookFuncs.
 	FileHooks interface {
 		LoadFile(context.Context, FileRows) error     // once, before the first apply: the rows on disk
 		ApplyFile(context.Context, []FileEvent) error // the events of each commit, in revision order, before it
@@ -155,7 +155,7 @@ type (
 	QuotaPrefix = runtime.Prefix[QuotaKey]
 	// QuotaOption configures the table for a program that uses package runtime directly.
 	QuotaOption = runtime.TableOption
-	// QuotaHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedQuotaHooks, or use QuotaHookFuncs.
+	// QuotaHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedQuotaHooks, or use QuotaHookFuncs.
 	QuotaHooks interface {
 		LoadQuota(context.Context, QuotaRows) error     // once, before the first apply: the rows on disk
 		ApplyQuota(context.Context, []QuotaEvent) error // the events of each commit, in revision order, before it
@@ -192,7 +192,7 @@ type (
 	BanPrefix = runtime.Prefix[BanKey]
 	// BanOption configures the table for a program that uses package runtime directly.
 	BanOption = runtime.TableOption
-	// BanHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedBanHooks, or use BanHookFuncs.
+	// BanHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedBanHooks, or use BanHookFuncs.
 	BanHooks interface {
 		LoadBan(context.Context, BanRows) error     // once, before the first apply: the rows on disk
 		ApplyBan(context.Context, []BanEvent) error // the events of each commit, in revision order, before it

@@ -41,7 +41,7 @@ type (
 	RulePrefix = runtime.Prefix[RuleKey]
 	// RuleOption configures the table for a program that uses package runtime directly.
 	RuleOption = runtime.TableOption
-	// RuleHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedRuleHooks, or use RuleHookFuncs.
+	// RuleHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRuleHooks, or use RuleHookFuncs.
 	RuleHooks interface {
 		LoadRule(context.Context, RuleRows) error     // once, before the first apply: the rows on disk
 		ApplyRule(context.Context, []RuleEvent) error // the events of each commit, in revision order, before it
@@ -79,7 +79,7 @@ type (
 	SitePrefix = runtime.Prefix[SiteKey]
 	// SiteOption configures the table for a program that uses package runtime directly.
 	SiteOption = runtime.TableOption
-	// SiteHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedSiteHooks, or use SiteHookFuncs.
+	// SiteHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedSiteHooks, or use SiteHookFuncs.
 	SiteHooks interface {
 		LoadSite(context.Context, SiteRows) error     // once, before the first apply: the rows on disk
 		ApplySite(context.Context, []SiteEvent) error // the events of each commit, in revision order, before it

@@ -41,7 +41,7 @@ type (
 	SitePrefix = runtime.Prefix[SiteKey]
 	// SiteOption configures the table for a program that uses package runtime directly.
 	SiteOption = runtime.TableOption
-	// SiteHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedSiteHooks, or use SiteHookFuncs.
+	// SiteHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedSiteHooks, or use SiteHookFuncs.
 	SiteHooks interface {
 		LoadSite(context.Context, SiteRows) error     // once, before the first apply: the rows on disk
 		ApplySite(context.Context, []SiteEvent) error // the events of each commit, in revision order, before it
@@ -82,7 +82,7 @@ type (
 	PortPrefix = runtime.Prefix[PortKey]
 	// PortOption configures the table for a program that uses package runtime directly.
 	PortOption = runtime.TableOption
-	// PortHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedPortHooks, or use PortHookFuncs.
+	// PortHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedPortHooks, or use PortHookFuncs.
 	PortHooks interface {
 		LoadPort(context.Context, PortRows) error     // once, before the first apply: the rows on disk
 		ApplyPort(context.Context, []PortEvent) error // the events of each commit, in revision order, before it

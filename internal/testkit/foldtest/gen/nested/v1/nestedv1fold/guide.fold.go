@@ -40,7 +40,7 @@ type (
 	ClientPrefix = runtime.Prefix[ClientKey]
 	// ClientOption configures the table for a program that uses package runtime directly.
 	ClientOption = runtime.TableOption
-	// ClientHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedClientHooks, or use ClientHookFuncs.
+	// ClientHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedClientHooks, or use ClientHookFuncs.
 	ClientHooks interface {
 		LoadClient(context.Context, ClientRows) error     // once, before the first apply: the rows on disk
 		ApplyClient(context.Context, []ClientEvent) error // the events of each commit, in revision order, before it
@@ -77,7 +77,7 @@ type (
 	RulePrefix = runtime.Prefix[RuleKey]
 	// RuleOption configures the table for a program that uses package runtime directly.
 	RuleOption = runtime.TableOption
-	// RuleHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedRuleHooks, or use RuleHookFuncs.
+	// RuleHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRuleHooks, or use RuleHookFuncs.
 	RuleHooks interface {
 		LoadRule(context.Context, RuleRows) error     // once, before the first apply: the rows on disk
 		ApplyRule(context.Context, []RuleEvent) error // the events of each commit, in revision order, before it

@@ -40,7 +40,7 @@ type (
 	GatewayPrefix = runtime.Prefix[GatewayKey]
 	// GatewayOption configures the table for a program that uses package runtime directly.
 	GatewayOption = runtime.TableOption
-	// GatewayHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedGatewayHooks, or use GatewayHookFuncs.
+	// GatewayHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedGatewayHooks, or use GatewayHookFuncs.
 	GatewayHooks interface {
 		LoadGateway(context.Context, GatewayRows) error     // once, before the first apply: the rows on disk
 		ApplyGateway(context.Context, []GatewayEvent) error // the events of each commit, in revision order, before it

@@ -40,7 +40,7 @@ type (
 	TunnelPrefix = runtime.Prefix[TunnelKey]
 	// TunnelOption configures the table for a program that uses package runtime directly.
 	TunnelOption = runtime.TableOption
-	// TunnelHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedTunnelHooks, or use TunnelHookFuncs.
+	// TunnelHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedTunnelHooks, or use TunnelHookFuncs.
 	TunnelHooks interface {
 		LoadTunnel(context.Context, TunnelRows) error     // once, before the first apply: the rows on disk
 		ApplyTunnel(context.Context, []TunnelEvent) error // the events of each commit, in revision order, before it
@@ -77,7 +77,7 @@ type (
 	NotePrefix = runtime.Prefix[NoteKey]
 	// NoteOption configures the table for a program that uses package runtime directly.
 	NoteOption = runtime.TableOption
-	// NoteHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedNoteHooks, or use NoteHookFuncs.
+	// NoteHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedNoteHooks, or use NoteHookFuncs.
 	NoteHooks interface {
 		LoadNote(context.Context, NoteRows) error     // once, before the first apply: the rows on disk
 		ApplyNote(context.Context, []NoteEvent) error // the events of each commit, in revision order, before it
@@ -114,7 +114,7 @@ type (
 	PolicyPrefix = runtime.Prefix[PolicyKey]
 	// PolicyOption configures the table for a program that uses package runtime directly.
 	PolicyOption = runtime.TableOption
-	// PolicyHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedPolicyHooks, or use PolicyHookFuncs.
+	// PolicyHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedPolicyHooks, or use PolicyHookFuncs.
 	PolicyHooks interface {
 		LoadPolicy(context.Context, PolicyRows) error     // once, before the first apply: the rows on disk
 		ApplyPolicy(context.Context, []PolicyEvent) error // the events of each commit, in revision order, before it

@@ -41,7 +41,7 @@ type (
 	LeftPrefix = runtime.Prefix[LeftKey]
 	// LeftOption configures the table for a program that uses package runtime directly.
 	LeftOption = runtime.TableOption
-	// LeftHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedLeftHooks, or use LeftHookFuncs.
+	// LeftHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedLeftHooks, or use LeftHookFuncs.
 	LeftHooks interface {
 		LoadLeft(context.Context, LeftRows) error     // once, before the first apply: the rows on disk
 		ApplyLeft(context.Context, []LeftEvent) error // the events of each commit, in revision order, before it
@@ -79,7 +79,7 @@ type (
 	RightPrefix = runtime.Prefix[RightKey]
 	// RightOption configures the table for a program that uses package runtime directly.
 	RightOption = runtime.TableOption
-	// RightHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedRightHooks, or use RightHookFuncs.
+	// RightHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRightHooks, or use RightHookFuncs.
 	RightHooks interface {
 		LoadRight(context.Context, RightRows) error     // once, before the first apply: the rows on disk
 		ApplyRight(context.Context, []RightEvent) error // the events of each commit, in revision order, before it

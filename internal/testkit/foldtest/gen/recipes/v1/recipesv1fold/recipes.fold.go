@@ -41,7 +41,7 @@ type (
 	RoutePrefix = runtime.Prefix[RouteKey]
 	// RouteOption configures the table for a program that uses package runtime directly.
 	RouteOption = runtime.TableOption
-	// RouteHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedRouteHooks, or use RouteHookFuncs.
+	// RouteHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRouteHooks, or use RouteHookFuncs.
 	RouteHooks interface {
 		LoadRoute(context.Context, RouteRows) error     // once, before the first apply: the rows on disk
 		ApplyRoute(context.Context, []RouteEvent) error // the events of each commit, in revision order, before it
@@ -79,7 +79,7 @@ type (
 	RouteV2Prefix = runtime.Prefix[RouteV2Key]
 	// RouteV2Option configures the table for a program that uses package runtime directly.
 	RouteV2Option = runtime.TableOption
-	// RouteV2Hooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedRouteV2Hooks, or use RouteV2HookFuncs.
+	// RouteV2Hooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRouteV2Hooks, or use RouteV2HookFuncs.
 	RouteV2Hooks interface {
 		LoadRouteV2(context.Context, RouteV2Rows) error     // once, before the first apply: the rows on disk
 		ApplyRouteV2(context.Context, []RouteV2Event) error // the events of each commit, in revision order, before it
@@ -117,7 +117,7 @@ type (
 	NotePrefix = runtime.Prefix[NoteKey]
 	// NoteOption configures the table for a program that uses package runtime directly.
 	NoteOption = runtime.TableOption
-	// NoteHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedNoteHooks, or use NoteHookFuncs.
+	// NoteHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedNoteHooks, or use NoteHookFuncs.
 	NoteHooks interface {
 		LoadNote(context.Context, NoteRows) error     // once, before the first apply: the rows on disk
 		ApplyNote(context.Context, []NoteEvent) error // the events of each commit, in revision order, before it

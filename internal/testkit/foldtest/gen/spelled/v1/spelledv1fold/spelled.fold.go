@@ -50,7 +50,7 @@ type (
 	SitePrefix = runtime.Prefix[SiteKey]
 	// SiteOption configures the table for a program that uses package runtime directly.
 	SiteOption = runtime.TableOption
-	// SiteHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedSiteHooks, or use SiteHookFuncs.
+	// SiteHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedSiteHooks, or use SiteHookFuncs.
 	SiteHooks interface {
 		LoadSite(context.Context, SiteRows) error     // once, before the first apply: the rows on disk
 		ApplySite(context.Context, []SiteEvent) error // the events of each commit, in revision order, before it
@@ -88,7 +88,7 @@ type (
 	PagePrefix = runtime.Prefix[PageKey]
 	// PageOption configures the table for a program that uses package runtime directly.
 	PageOption = runtime.TableOption
-	// PageHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedPageHooks, or use PageHookFuncs.
+	// PageHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedPageHooks, or use PageHookFuncs.
 	PageHooks interface {
 		LoadPage(context.Context, PageRows) error     // once, before the first apply: the rows on disk
 		ApplyPage(context.Context, []PageEvent) error // the events of each commit, in revision order, before it
@@ -126,7 +126,7 @@ type (
 	ZonePrefix = runtime.Prefix[ZoneKey]
 	// ZoneOption configures the table for a program that uses package runtime directly.
 	ZoneOption = runtime.TableOption
-	// ZoneHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedZoneHooks, or use ZoneHookFuncs.
+	// ZoneHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedZoneHooks, or use ZoneHookFuncs.
 	ZoneHooks interface {
 		LoadZone(context.Context, ZoneRows) error     // once, before the first apply: the rows on disk
 		ApplyZone(context.Context, []ZoneEvent) error // the events of each commit, in revision order, before it
@@ -168,7 +168,7 @@ type (
 	LoosePrefix = runtime.Prefix[LooseKey]
 	// LooseOption configures the table for a program that uses package runtime directly.
 	LooseOption = runtime.TableOption
-	// LooseHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedLooseHooks, or use LooseHookFuncs.
+	// LooseHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedLooseHooks, or use LooseHookFuncs.
 	LooseHooks interface {
 		LoadLoose(context.Context, LooseRows) error     // once, before the first apply: the rows on disk
 		ApplyLoose(context.Context, []LooseEvent) error // the events of each commit, in revision order, before it
@@ -200,7 +200,7 @@ type (
 	TotalPrefix = runtime.Prefix[TotalKey]
 	// TotalOption configures the table for a program that uses package runtime directly.
 	TotalOption = runtime.TableOption
-	// TotalHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedTotalHooks, or use TotalHookFuncs.
+	// TotalHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedTotalHooks, or use TotalHookFuncs.
 	TotalHooks interface {
 		LoadTotal(context.Context, TotalRows) error     // once, before the first apply: the rows on disk
 		ApplyTotal(context.Context, []TotalEvent) error // the events of each commit, in revision order, before it

@@ -72,7 +72,7 @@ type (
 	CounterPrefix = runtime.Prefix[CounterKey]
 	// CounterOption configures the table for a program that uses package runtime directly.
 	CounterOption = runtime.TableOption
-	// CounterHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedCounterHooks, or use CounterHookFuncs.
+	// CounterHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedCounterHooks, or use CounterHookFuncs.
 	CounterHooks interface {
 		LoadCounter(context.Context, CounterRows) error     // once, before the first apply: the rows on disk
 		ApplyCounter(context.Context, []CounterEvent) error // the events of each commit, in revision order, before it
@@ -107,7 +107,7 @@ type (
 	NotePrefix = runtime.Prefix[NoteKey]
 	// NoteOption configures the table for a program that uses package runtime directly.
 	NoteOption = runtime.TableOption
-	// NoteHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedNoteHooks, or use NoteHookFuncs.
+	// NoteHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedNoteHooks, or use NoteHookFuncs.
 	NoteHooks interface {
 		LoadNote(context.Context, NoteRows) error     // once, before the first apply: the rows on disk
 		ApplyNote(context.Context, []NoteEvent) error // the events of each commit, in revision order, before it
@@ -139,7 +139,7 @@ type (
 	PagePrefix = runtime.Prefix[PageKey]
 	// PageOption configures the table for a program that uses package runtime directly.
 	PageOption = runtime.TableOption
-	// PageHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedPageHooks, or use PageHookFuncs.
+	// PageHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedPageHooks, or use PageHookFuncs.
 	PageHooks interface {
 		LoadPage(context.Context, PageRows) error     // once, before the first apply: the rows on disk
 		ApplyPage(context.Context, []PageEvent) error // the events of each commit, in revision order, before it
@@ -171,7 +171,7 @@ type (
 	ClaimPrefix = runtime.Prefix[ClaimKey]
 	// ClaimOption configures the table for a program that uses package runtime directly.
 	ClaimOption = runtime.TableOption
-	// ClaimHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedClaimHooks, or use ClaimHookFuncs.
+	// ClaimHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedClaimHooks, or use ClaimHookFuncs.
 	ClaimHooks interface {
 		LoadClaim(context.Context, ClaimRows) error     // once, before the first apply: the rows on disk
 		ApplyClaim(context.Context, []ClaimEvent) error // the events of each commit, in revision order, before it

@@ -41,7 +41,7 @@ type (
 	RoutePrefix = runtime.Prefix[RouteKey]
 	// RouteOption configures the table for a program that uses package runtime directly.
 	RouteOption = runtime.TableOption
-	// RouteHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedRouteHooks, or use RouteHookFuncs.
+	// RouteHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRouteHooks, or use RouteHookFuncs.
 	RouteHooks interface {
 		LoadRoute(context.Context, RouteRows) error     // once, before the first apply: the rows on disk
 		ApplyRoute(context.Context, []RouteEvent) error // the events of each commit, in revision order, before it

@@ -42,7 +42,7 @@ type (
 	ThingPrefix = runtime.Prefix[ThingKey]
 	// ThingOption configures the table for a program that uses package runtime directly.
 	ThingOption = runtime.TableOption
-	// ThingHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedThingHooks, or use ThingHookFuncs.
+	// ThingHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedThingHooks, or use ThingHookFuncs.
 	ThingHooks interface {
 		LoadThing(context.Context, ThingRows) error     // once, before the first apply: the rows on disk
 		ApplyThing(context.Context, []ThingEvent) error // the events of each commit, in revision order, before it

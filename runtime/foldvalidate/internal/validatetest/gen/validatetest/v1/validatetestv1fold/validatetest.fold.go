@@ -40,7 +40,7 @@ type (
 	AccountPrefix = runtime.Prefix[AccountKey]
 	// AccountOption configures the table for a program that uses package runtime directly.
 	AccountOption = runtime.TableOption
-	// AccountHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedAccountHooks, or use AccountHookFuncs.
+	// AccountHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedAccountHooks, or use AccountHookFuncs.
 	AccountHooks interface {
 		LoadAccount(context.Context, AccountRows) error     // once, before the first apply: the rows on disk
 		ApplyAccount(context.Context, []AccountEvent) error // the events of each commit, in revision order, before it
@@ -78,7 +78,7 @@ type (
 	SecretPrefix = runtime.Prefix[SecretKey]
 	// SecretOption configures the table for a program that uses package runtime directly.
 	SecretOption = runtime.TableOption
-	// SecretHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedSecretHooks, or use SecretHookFuncs.
+	// SecretHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedSecretHooks, or use SecretHookFuncs.
 	SecretHooks interface {
 		LoadSecret(context.Context, SecretRows) error     // once, before the first apply: the rows on disk
 		ApplySecret(context.Context, []SecretEvent) error // the events of each commit, in revision order, before it
@@ -116,7 +116,7 @@ type (
 	BrokenPrefix = runtime.Prefix[BrokenKey]
 	// BrokenOption configures the table for a program that uses package runtime directly.
 	BrokenOption = runtime.TableOption
-	// BrokenHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedBrokenHooks, or use BrokenHookFuncs.
+	// BrokenHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedBrokenHooks, or use BrokenHookFuncs.
 	BrokenHooks interface {
 		LoadBroken(context.Context, BrokenRows) error     // once, before the first apply: the rows on disk
 		ApplyBroken(context.Context, []BrokenEvent) error // the events of each commit, in revision order, before it

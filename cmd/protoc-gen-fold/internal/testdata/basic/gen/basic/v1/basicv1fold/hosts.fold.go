@@ -41,7 +41,7 @@ type (
 	HostPrefix = runtime.Prefix[HostKey]
 	// HostOption configures the table for a program that uses package runtime directly.
 	HostOption = runtime.TableOption
-	// HostHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedHostHooks, or use HostHookFuncs.
+	// HostHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedHostHooks, or use HostHookFuncs.
 	HostHooks interface {
 		LoadHost(context.Context, HostRows) error     // once, before the first apply: the rows on disk
 		ApplyHost(context.Context, []HostEvent) error // the events of each commit, in revision order, before it
@@ -82,7 +82,7 @@ type (
 	Host_SlotPrefix = runtime.Prefix[Host_SlotKey]
 	// Host_SlotOption configures the table for a program that uses package runtime directly.
 	Host_SlotOption = runtime.TableOption
-	// Host_SlotHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedHost_SlotHooks, or use Host_SlotHookFuncs.
+	// Host_SlotHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedHost_SlotHooks, or use Host_SlotHookFuncs.
 	Host_SlotHooks interface {
 		LoadHost_Slot(context.Context, Host_SlotRows) error     // once, before the first apply: the rows on disk
 		ApplyHost_Slot(context.Context, []Host_SlotEvent) error // the events of each commit, in revision order, before it
@@ -119,7 +119,7 @@ type (
 	OriginPrefix = runtime.Prefix[OriginKey]
 	// OriginOption configures the table for a program that uses package runtime directly.
 	OriginOption = runtime.TableOption
-	// OriginHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedOriginHooks, or use OriginHookFuncs.
+	// OriginHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedOriginHooks, or use OriginHookFuncs.
 	OriginHooks interface {
 		LoadOrigin(context.Context, OriginRows) error     // once, before the first apply: the rows on disk
 		ApplyOrigin(context.Context, []OriginEvent) error // the events of each commit, in revision order, before it

@@ -40,7 +40,7 @@ type (
 	UserPrefix = runtime.Prefix[UserKey]
 	// UserOption configures the table for a program that uses package runtime directly.
 	UserOption = runtime.TableOption
-	// UserHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedUserHooks, or use UserHookFuncs.
+	// UserHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedUserHooks, or use UserHookFuncs.
 	UserHooks interface {
 		LoadUser(context.Context, UserRows) error     // once, before the first apply: the rows on disk
 		ApplyUser(context.Context, []UserEvent) error // the events of each commit, in revision order, before it

@@ -43,7 +43,7 @@ type (
 	ItemPrefix = runtime.Prefix[ItemKey]
 	// ItemOption configures the table for a program that uses package runtime directly.
 	ItemOption = runtime.TableOption
-	// ItemHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedItemHooks, or use ItemHookFuncs.
+	// ItemHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedItemHooks, or use ItemHookFuncs.
 	ItemHooks interface {
 		LoadItem(context.Context, ItemRows) error     // once, before the first apply: the rows on disk
 		ApplyItem(context.Context, []ItemEvent) error // the events of each commit, in revision order, before it

@@ -44,7 +44,7 @@ type (
 	WordPrefix = runtime.Prefix[WordKey]
 	// WordOption configures the table for a program that uses package runtime directly.
 	WordOption = runtime.TableOption
-	// WordHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedWordHooks, or use WordHookFuncs.
+	// WordHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedWordHooks, or use WordHookFuncs.
 	WordHooks interface {
 		LoadWord(context.Context, WordRows) error     // once, before the first apply: the rows on disk
 		ApplyWord(context.Context, []WordEvent) error // the events of each commit, in revision order, before it
@@ -82,7 +82,7 @@ type (
 	NamePrefix = runtime.Prefix[NameKey]
 	// NameOption configures the table for a program that uses package runtime directly.
 	NameOption = runtime.TableOption
-	// NameHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedNameHooks, or use NameHookFuncs.
+	// NameHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedNameHooks, or use NameHookFuncs.
 	NameHooks interface {
 		LoadName(context.Context, NameRows) error     // once, before the first apply: the rows on disk
 		ApplyName(context.Context, []NameEvent) error // the events of each commit, in revision order, before it
@@ -125,7 +125,7 @@ type (
 	ImportPrefix = runtime.Prefix[ImportKey]
 	// ImportOption configures the table for a program that uses package runtime directly.
 	ImportOption = runtime.TableOption
-	// ImportHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedImportHooks, or use ImportHookFuncs.
+	// ImportHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedImportHooks, or use ImportHookFuncs.
 	ImportHooks interface {
 		LoadImport(context.Context, ImportRows) error     // once, before the first apply: the rows on disk
 		ApplyImport(context.Context, []ImportEvent) error // the events of each commit, in revision order, before it
@@ -162,7 +162,7 @@ type (
 	GetPrefix = runtime.Prefix[GetKey]
 	// GetOption configures the table for a program that uses package runtime directly.
 	GetOption = runtime.TableOption
-	// GetHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedGetHooks, or use GetHookFuncs.
+	// GetHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedGetHooks, or use GetHookFuncs.
 	GetHooks interface {
 		LoadGet(context.Context, GetRows) error     // once, before the first apply: the rows on disk
 		ApplyGet(context.Context, []GetEvent) error // the events of each commit, in revision order, before it

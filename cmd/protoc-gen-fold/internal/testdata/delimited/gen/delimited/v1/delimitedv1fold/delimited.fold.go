@@ -40,7 +40,7 @@ type (
 	RunPrefix = runtime.Prefix[RunKey]
 	// RunOption configures the table for a program that uses package runtime directly.
 	RunOption = runtime.TableOption
-	// RunHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedRunHooks, or use RunHookFuncs.
+	// RunHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRunHooks, or use RunHookFuncs.
 	RunHooks interface {
 		LoadRun(context.Context, RunRows) error     // once, before the first apply: the rows on disk
 		ApplyRun(context.Context, []RunEvent) error // the events of each commit, in revision order, before it

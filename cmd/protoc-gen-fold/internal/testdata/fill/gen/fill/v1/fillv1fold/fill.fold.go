@@ -47,7 +47,7 @@ type (
 	EntryPrefix = runtime.Prefix[EntryKey]
 	// EntryOption configures the table for a program that uses package runtime directly.
 	EntryOption = runtime.TableOption
-	// EntryHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedEntryHooks, or use EntryHookFuncs.
+	// EntryHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedEntryHooks, or use EntryHookFuncs.
 	EntryHooks interface {
 		LoadEntry(context.Context, EntryRows) error     // once, before the first apply: the rows on disk
 		ApplyEntry(context.Context, []EntryEvent) error // the events of each commit, in revision order, before it
@@ -84,7 +84,7 @@ type (
 	OnlyPrefix = runtime.Prefix[OnlyKey]
 	// OnlyOption configures the table for a program that uses package runtime directly.
 	OnlyOption = runtime.TableOption
-	// OnlyHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedOnlyHooks, or use OnlyHookFuncs.
+	// OnlyHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedOnlyHooks, or use OnlyHookFuncs.
 	OnlyHooks interface {
 		LoadOnly(context.Context, OnlyRows) error     // once, before the first apply: the rows on disk
 		ApplyOnly(context.Context, []OnlyEvent) error // the events of each commit, in revision order, before it

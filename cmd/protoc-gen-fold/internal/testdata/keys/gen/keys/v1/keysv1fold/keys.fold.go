@@ -47,7 +47,7 @@ type (
 	PlainPrefix = runtime.Prefix[PlainKey]
 	// PlainOption configures the table for a program that uses package runtime directly.
 	PlainOption = runtime.TableOption
-	// PlainHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedPlainHooks, or use PlainHookFuncs.
+	// PlainHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedPlainHooks, or use PlainHookFuncs.
 	PlainHooks interface {
 		LoadPlain(context.Context, PlainRows) error     // once, before the first apply: the rows on disk
 		ApplyPlain(context.Context, []PlainEvent) error // the events of each commit, in revision order, before it
@@ -88,7 +88,7 @@ type (
 	MomentPrefix = runtime.Prefix[MomentKey]
 	// MomentOption configures the table for a program that uses package runtime directly.
 	MomentOption = runtime.TableOption
-	// MomentHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedMomentHooks, or use MomentHookFuncs.
+	// MomentHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedMomentHooks, or use MomentHookFuncs.
 	MomentHooks interface {
 		LoadMoment(context.Context, MomentRows) error     // once, before the first apply: the rows on disk
 		ApplyMoment(context.Context, []MomentEvent) error // the events of each commit, in revision order, before it
@@ -131,7 +131,7 @@ type (
 	FilledPrefix = runtime.Prefix[FilledKey]
 	// FilledOption configures the table for a program that uses package runtime directly.
 	FilledOption = runtime.TableOption
-	// FilledHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedFilledHooks, or use FilledHookFuncs.
+	// FilledHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedFilledHooks, or use FilledHookFuncs.
 	FilledHooks interface {
 		LoadFilled(context.Context, FilledRows) error     // once, before the first apply: the rows on disk
 		ApplyFilled(context.Context, []FilledEvent) error // the events of each commit, in revision order, before it
@@ -174,7 +174,7 @@ type (
 	LeasePrefix = runtime.Prefix[LeaseKey]
 	// LeaseOption configures the table for a program that uses package runtime directly.
 	LeaseOption = runtime.TableOption
-	// LeaseHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedLeaseHooks, or use LeaseHookFuncs.
+	// LeaseHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedLeaseHooks, or use LeaseHookFuncs.
 	LeaseHooks interface {
 		LoadLease(context.Context, LeaseRows) error     // once, before the first apply: the rows on disk
 		ApplyLease(context.Context, []LeaseEvent) error // the events of each commit, in revision order, before it
@@ -220,7 +220,7 @@ type (
 	BlobPrefix = runtime.Prefix[BlobKey]
 	// BlobOption configures the table for a program that uses package runtime directly.
 	BlobOption = runtime.TableOption
-	// BlobHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedBlobHooks, or use BlobHookFuncs.
+	// BlobHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedBlobHooks, or use BlobHookFuncs.
 	BlobHooks interface {
 		LoadBlob(context.Context, BlobRows) error     // once, before the first apply: the rows on disk
 		ApplyBlob(context.Context, []BlobEvent) error // the events of each commit, in revision order, before it
@@ -261,7 +261,7 @@ type (
 	MixedPrefix = runtime.Prefix[MixedKey]
 	// MixedOption configures the table for a program that uses package runtime directly.
 	MixedOption = runtime.TableOption
-	// MixedHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedMixedHooks, or use MixedHookFuncs.
+	// MixedHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedMixedHooks, or use MixedHookFuncs.
 	MixedHooks interface {
 		LoadMixed(context.Context, MixedRows) error     // once, before the first apply: the rows on disk
 		ApplyMixed(context.Context, []MixedEvent) error // the events of each commit, in revision order, before it

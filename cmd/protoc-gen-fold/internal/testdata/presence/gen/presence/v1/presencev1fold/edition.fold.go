@@ -43,7 +43,7 @@ type (
 	EditionPrefix = runtime.Prefix[EditionKey]
 	// EditionOption configures the table for a program that uses package runtime directly.
 	EditionOption = runtime.TableOption
-	// EditionHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedEditionHooks, or use EditionHookFuncs.
+	// EditionHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedEditionHooks, or use EditionHookFuncs.
 	EditionHooks interface {
 		LoadEdition(context.Context, EditionRows) error     // once, before the first apply: the rows on disk
 		ApplyEdition(context.Context, []EditionEvent) error // the events of each commit, in revision order, before it

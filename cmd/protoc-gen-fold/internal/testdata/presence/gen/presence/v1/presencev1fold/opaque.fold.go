@@ -43,7 +43,7 @@ type (
 	OpaquePrefix = runtime.Prefix[OpaqueKey]
 	// OpaqueOption configures the table for a program that uses package runtime directly.
 	OpaqueOption = runtime.TableOption
-	// OpaqueHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedOpaqueHooks, or use OpaqueHookFuncs.
+	// OpaqueHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedOpaqueHooks, or use OpaqueHookFuncs.
 	OpaqueHooks interface {
 		LoadOpaque(context.Context, OpaqueRows) error     // once, before the first apply: the rows on disk
 		ApplyOpaque(context.Context, []OpaqueEvent) error // the events of each commit, in revision order, before it

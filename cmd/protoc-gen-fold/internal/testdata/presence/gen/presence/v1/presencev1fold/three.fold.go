@@ -40,7 +40,7 @@ type (
 	ThreePrefix = runtime.Prefix[ThreeKey]
 	// ThreeOption configures the table for a program that uses package runtime directly.
 	ThreeOption = runtime.TableOption
-	// ThreeHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedThreeHooks, or use ThreeHookFuncs.
+	// ThreeHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedThreeHooks, or use ThreeHookFuncs.
 	ThreeHooks interface {
 		LoadThree(context.Context, ThreeRows) error     // once, before the first apply: the rows on disk
 		ApplyThree(context.Context, []ThreeEvent) error // the events of each commit, in revision order, before it

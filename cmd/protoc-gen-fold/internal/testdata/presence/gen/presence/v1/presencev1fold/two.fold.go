@@ -44,7 +44,7 @@ type (
 	TwoPrefix = runtime.Prefix[TwoKey]
 	// TwoOption configures the table for a program that uses package runtime directly.
 	TwoOption = runtime.TableOption
-	// TwoHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedTwoHooks, or use TwoHookFuncs.
+	// TwoHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedTwoHooks, or use TwoHookFuncs.
 	TwoHooks interface {
 		LoadTwo(context.Context, TwoRows) error     // once, before the first apply: the rows on disk
 		ApplyTwo(context.Context, []TwoEvent) error // the events of each commit, in revision order, before it

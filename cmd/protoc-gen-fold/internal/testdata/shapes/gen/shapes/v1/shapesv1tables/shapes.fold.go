@@ -40,7 +40,7 @@ type (
 	SettingsPrefix = runtime.Prefix[SettingsKey]
 	// SettingsOption configures the table for a program that uses package runtime directly.
 	SettingsOption = runtime.TableOption
-	// SettingsHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedSettingsHooks, or use SettingsHookFuncs.
+	// SettingsHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedSettingsHooks, or use SettingsHookFuncs.
 	SettingsHooks interface {
 		LoadSettings(context.Context, SettingsRows) error     // once, before the first apply: the rows on disk
 		ApplySettings(context.Context, []SettingsEvent) error // the events of each commit, in revision order, before it
@@ -77,7 +77,7 @@ type (
 	BlobPrefix = runtime.Prefix[BlobKey]
 	// BlobOption configures the table for a program that uses package runtime directly.
 	BlobOption = runtime.TableOption
-	// BlobHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedBlobHooks, or use BlobHookFuncs.
+	// BlobHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedBlobHooks, or use BlobHookFuncs.
 	BlobHooks interface {
 		LoadBlob(context.Context, BlobRows) error     // once, before the first apply: the rows on disk
 		ApplyBlob(context.Context, []BlobEvent) error // the events of each commit, in revision order, before it
@@ -114,7 +114,7 @@ type (
 	TreePrefix = runtime.Prefix[TreeKey]
 	// TreeOption configures the table for a program that uses package runtime directly.
 	TreeOption = runtime.TableOption
-	// TreeHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedTreeHooks, or use TreeHookFuncs.
+	// TreeHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedTreeHooks, or use TreeHookFuncs.
 	TreeHooks interface {
 		LoadTree(context.Context, TreeRows) error     // once, before the first apply: the rows on disk
 		ApplyTree(context.Context, []TreeEvent) error // the events of each commit, in revision order, before it
@@ -151,7 +151,7 @@ type (
 	MetaPrefix = runtime.Prefix[MetaKey]
 	// MetaOption configures the table for a program that uses package runtime directly.
 	MetaOption = runtime.TableOption
-	// MetaHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedMetaHooks, or use MetaHookFuncs.
+	// MetaHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedMetaHooks, or use MetaHookFuncs.
 	MetaHooks interface {
 		LoadMeta(context.Context, MetaRows) error     // once, before the first apply: the rows on disk
 		ApplyMeta(context.Context, []MetaEvent) error // the events of each commit, in revision order, before it
@@ -192,7 +192,7 @@ type (
 	LeafPrefix = runtime.Prefix[LeafKey]
 	// LeafOption configures the table for a program that uses package runtime directly.
 	LeafOption = runtime.TableOption
-	// LeafHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedLeafHooks, or use LeafHookFuncs.
+	// LeafHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedLeafHooks, or use LeafHookFuncs.
 	LeafHooks interface {
 		LoadLeaf(context.Context, LeafRows) error     // once, before the first apply: the rows on disk
 		ApplyLeaf(context.Context, []LeafEvent) error // the events of each commit, in revision order, before it

@@ -44,7 +44,7 @@ type (
 	DecidePrefix = runtime.Prefix[DecideKey]
 	// DecideOption configures the table for a program that uses package runtime directly.
 	DecideOption = runtime.TableOption
-	// DecideHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedDecideHooks, or use DecideHookFuncs.
+	// DecideHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedDecideHooks, or use DecideHookFuncs.
 	DecideHooks interface {
 		LoadDecide(context.Context, DecideRows) error     // once, before the first apply: the rows on disk
 		ApplyDecide(context.Context, []DecideEvent) error // the events of each commit, in revision order, before it
@@ -82,7 +82,7 @@ type (
 	OrderPrefix = runtime.Prefix[OrderKey]
 	// OrderOption configures the table for a program that uses package runtime directly.
 	OrderOption = runtime.TableOption
-	// OrderHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedOrderHooks, or use OrderHookFuncs.
+	// OrderHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedOrderHooks, or use OrderHookFuncs.
 	OrderHooks interface {
 		LoadOrder(context.Context, OrderRows) error     // once, before the first apply: the rows on disk
 		ApplyOrder(context.Context, []OrderEvent) error // the events of each commit, in revision order, before it

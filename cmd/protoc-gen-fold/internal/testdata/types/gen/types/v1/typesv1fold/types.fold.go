@@ -41,7 +41,7 @@ type (
 	TextPrefix = runtime.Prefix[TextKey]
 	// TextOption configures the table for a program that uses package runtime directly.
 	TextOption = runtime.TableOption
-	// TextHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedTextHooks, or use TextHookFuncs.
+	// TextHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedTextHooks, or use TextHookFuncs.
 	TextHooks interface {
 		LoadText(context.Context, TextRows) error     // once, before the first apply: the rows on disk
 		ApplyText(context.Context, []TextEvent) error // the events of each commit, in revision order, before it
@@ -83,7 +83,7 @@ type (
 	NumberPrefix = runtime.Prefix[NumberKey]
 	// NumberOption configures the table for a program that uses package runtime directly.
 	NumberOption = runtime.TableOption
-	// NumberHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedNumberHooks, or use NumberHookFuncs.
+	// NumberHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedNumberHooks, or use NumberHookFuncs.
 	NumberHooks interface {
 		LoadNumber(context.Context, NumberRows) error     // once, before the first apply: the rows on disk
 		ApplyNumber(context.Context, []NumberEvent) error // the events of each commit, in revision order, before it
@@ -125,7 +125,7 @@ type (
 	WidePrefix = runtime.Prefix[WideKey]
 	// WideOption configures the table for a program that uses package runtime directly.
 	WideOption = runtime.TableOption
-	// WideHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedWideHooks, or use WideHookFuncs.
+	// WideHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedWideHooks, or use WideHookFuncs.
 	WideHooks interface {
 		LoadWide(context.Context, WideRows) error     // once, before the first apply: the rows on disk
 		ApplyWide(context.Context, []WideEvent) error // the events of each commit, in revision order, before it
@@ -167,7 +167,7 @@ type (
 	ChoicePrefix = runtime.Prefix[ChoiceKey]
 	// ChoiceOption configures the table for a program that uses package runtime directly.
 	ChoiceOption = runtime.TableOption
-	// ChoiceHooks is for a runtime.Builder; with fold.Open, use fold.Follow. Embed UnimplementedChoiceHooks, or use ChoiceHookFuncs.
+	// ChoiceHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedChoiceHooks, or use ChoiceHookFuncs.
 	ChoiceHooks interface {
 		LoadChoice(context.Context, ChoiceRows) error     // once, before the first apply: the rows on disk
 		ApplyChoice(context.Context, []ChoiceEvent) error // the events of each commit, in revision order, before it

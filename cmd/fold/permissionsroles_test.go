@@ -71,7 +71,11 @@ func roleUsers(t *testing.T, v natstest.Version) (users []roleUser, entries stri
 		allow, err := u.on("BUCKET").Permissions()
 		testkit.Must(t, err)
 		for i, subject := range append(append([]string{""}, allow.Publish...), allow.Subscribe...) {
-			needsBatches := strings.Contains(subject, "STREAM.UPDATE") || strings.Contains(subject, "_fold")
+			if strings.Contains(subject, "STREAM.UPDATE") && !v.AtLeast(15) {
+				continue // work edits no bucket there
+			}
+
+			needsBatches := strings.Contains(subject, "_fold")
 			if subject == "$JS.API.INFO" || strings.HasPrefix(subject, "$JS.hub.") || needsBatches && !v.AtLeast(12) {
 				continue // optional, for the servers of other domains, or unused on this version
 			}
@@ -118,7 +122,10 @@ func (u roleUser) connect(t *testing.T, p *natstest.Process) jetstream.JetStream
 func (u roleUser) work(ctx context.Context, t *testing.T, js, admin jetstream.JetStream) error {
 	if u.role == "owner" {
 		// A single older server would change the creation time, so the option is refused there.
-		configs := []natskv.BucketConfig{{AtomicPublish: natskv.Off}, {TurnOnAtomicPublish: u.version.AtLeast(15)}}
+		configs := []natskv.BucketConfig{{AtomicPublish: natskv.Off}, {TurnOnAtomicPublish: true}}
+		if !u.version.AtLeast(15) {
+			configs = []natskv.BucketConfig{{}}
+		}
 		for _, cfg := range configs {
 			if _, err := natskv.Open(ctx, js, u.name, cfg); err != nil {
 				return err

@@ -87,7 +87,8 @@ func checkAddresses(pairs []string) error {
 		id := pairs[i]
 		address := pairs[i+1]
 
-		isNextID := address != id && strings.TrimRight(address, digits) == strings.TrimRight(id, digits)
+		stem := strings.TrimRight(id, digits)
+		isNextID := strings.TrimRight(address, digits) == stem && address != id && id != stem && address != stem
 		if isNextID && !strings.ContainsAny(address, ":./") {
 			return fmt.Errorf("join: want HOST:PORT after the ID %q, got %q", id, address)
 		}

@@ -167,7 +167,7 @@ func TestCommandsReportWhatTheyHaveDone(t *testing.T) {
 		{"join cdn o1 a:80 o2 b:80 --weight 100000", "join of 2", false},
 		{"join cdn o2 b:80 --weight 4294967296", "from 0 to 4294967295", true},
 		{"join cdn o6 f:80 o7 o8", `want HOST:PORT after the ID "o7"`, true},
-		{"join api a1 10.0.0.1 a2 http://b:80/ a3 web3 web4 web4", "join of 4", false},
+		{"join api a1 10.0.0.1 a2 http://b:80/ a3 web3 web4 web4 web web1", "join of 5", false},
 		{"leave cdn 02 o1", `no origin "02"`, true},
 		{"leave cdn o1", "o1 has already left", false},
 		{"join cdn o1 a:80", "join of 1", false},

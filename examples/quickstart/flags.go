@@ -34,7 +34,7 @@ func ParseFlags(fs *flag.FlagSet, words []string) error {
 	var err error
 	fs.Visit(func(f *flag.Flag) {
 		if f.Name == "server" && f.Value.String() == "" { // usually an unset shell variable
-			err = errors.New("--server is empty; pass a NATS URL, or leave out the flag to run the demo")
+			err = errors.New("--server is empty; pass a URL, or leave out the flag to run the demo")
 		}
 	})
 	return err

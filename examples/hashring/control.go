@@ -88,7 +88,8 @@ func checkAddresses(pairs []string) error {
 		address := pairs[i+1]
 
 		stem := strings.TrimRight(id, digits)
-		isNextID := strings.TrimRight(address, digits) == stem && address != id && id != stem && address != stem
+		areNumbered := stem != "" && id != stem && address != stem
+		isNextID := areNumbered && address != id && strings.TrimRight(address, digits) == stem
 		if isNextID && !strings.ContainsAny(address, ":./") {
 			return fmt.Errorf("join: want HOST:PORT after the ID %q, got %q", id, address)
 		}

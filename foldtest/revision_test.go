@@ -27,8 +27,8 @@ func TestRevisionPrintsItsKeyAndSequence(t *testing.T) {
 		}
 
 		// A MarshalText would change the JSON of programs that encode a whole row.
-		if got, err := json.Marshal(rev); err != nil || string(got) != "{}" {
-			t.Errorf("the JSON of %v is %s (%v), want {}", rev, got, err)
+		if got, err := json.Marshal([]any{rev}); err != nil || string(got) != "[{}]" {
+			t.Errorf("the JSON of [%v] is %s (%v), want [{}]", rev, got, err)
 		}
 	}
 }

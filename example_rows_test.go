@@ -276,7 +276,7 @@ func ExampleDB_Sync() {
 			return route, ok, err
 		}
 
-		syncCtx, cancel := context.WithTimeout(ctx, 10*time.Second) // NATS may be down
+		syncCtx, cancel := context.WithTimeout(ctx, time.Minute) // NATS may be down
 		defer cancel()
 		if err := db.Sync(syncCtx); err != nil {
 			return nil, false, err

@@ -50,7 +50,7 @@ func control(ctx context.Context, name string, args []string, stdout, stderr io.
 	case name == "leave" && len(args) < 2:
 		return errors.New("leave: want RING ID, and further IDs")
 	case name == "join":
-		if err := checkAddresses(args[1:]); err != nil {
+		if err := checkAddresses(args[1:], stderr); err != nil {
 			return err
 		}
 	}
@@ -79,20 +79,23 @@ func control(ctx context.Context, name string, args []string, stdout, stderr io.
 }
 
 // checkAddresses catches a list of IDs, as leave takes, in place of pairs of ID and address. A bare host name is a
-// valid address, so it refuses only one that differs from its ID by a number, as in "o7 o8".
-func checkAddresses(pairs []string) error {
+// valid address, so it refuses only one that differs from its ID by a number, as in "o7 o8", and warns of the others.
+func checkAddresses(pairs []string, stderr io.Writer) error {
 	const digits = "0123456789"
 
 	for i := 0; i < len(pairs); i += 2 {
 		id := pairs[i]
 		address := pairs[i+1]
+		if address == id || strings.ContainsAny(address, ":./") {
+			continue
+		}
 
 		stem := strings.TrimRight(id, digits)
 		areNumbered := stem != "" && id != stem && address != stem
-		isNextID := areNumbered && address != id && strings.TrimRight(address, digits) == stem
-		if isNextID && !strings.ContainsAny(address, ":./") {
+		if areNumbered && strings.TrimRight(address, digits) == stem {
 			return fmt.Errorf("join: want HOST:PORT after the ID %q, got %q", id, address)
 		}
+		fmt.Fprintf(stderr, "join: warning: %q has no port, and is taken as the address of %q\n", address, id)
 	}
 	return nil
 }

@@ -168,6 +168,7 @@ func TestCommandsReportWhatTheyHaveDone(t *testing.T) {
 		{"join cdn o2 b:80 --weight 4294967296", "from 0 to 4294967295", true},
 		{"join cdn o6 f:80 o7 o8", `want HOST:PORT after the ID "o7"`, true},
 		{"join api a1 10.0.0.1 a2 http://b:80/ a3 web3 web4 web4 web web1", "join of 5", false},
+		{"join api east west", `"west" has no port, and is taken as the address of "east"`, false},
 		{"leave cdn 02 o1", `no origin "02"`, true},
 		{"leave cdn o1", "o1 has already left", false},
 		{"join cdn o1 a:80", "join of 1", false},
@@ -180,7 +181,7 @@ func TestCommandsReportWhatTheyHaveDone(t *testing.T) {
 		{"register cdn o4 d:80 --ttl 1s", "1s", true},
 	} {
 		var out strings.Builder
-		err := run(testkit.Context(t), strings.Fields(c.args+" --server "+url), &out, io.Discard)
+		err := run(testkit.Context(t), strings.Fields(c.args+" --server "+url), &out, &out)
 		if err != nil {
 			out.WriteString(err.Error())
 		}

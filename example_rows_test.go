@@ -276,7 +276,8 @@ func ExampleDB_Sync() {
 			return route, ok, err
 		}
 
-		syncCtx, cancel := context.WithTimeout(ctx, time.Minute) // NATS may be down
+		// Sync waits while NATS is down, so it needs a deadline. In a request handler, allow about a second.
+		syncCtx, cancel := context.WithTimeout(ctx, time.Minute)
 		defer cancel()
 		if err := db.Sync(syncCtx); err != nil {
 			return nil, false, err

@@ -151,6 +151,7 @@ func refillFromABackup(t *testing.T) {
 }
 
 func removeAMaxAge(t *testing.T) {
+	const heading = "Removing or raising a limit"
 	site := newSite(t)
 	s := newService(site, site.srv, "--max-age 1h")
 	s.startNodes()
@@ -161,10 +162,11 @@ func removeAMaxAge(t *testing.T) {
 	s.fill()
 	s.putExpiring(shortTTL)
 	s.endRows()
-	s.run(s.step("repair.md", "Removing or raising a limit", 0))
+	s.run(s.step("repair.md", heading, 0))
 	s.finish()
 
 	// A new node has every row, so the older ones start afresh, one at a time.
+	s.contains(s.sectionOf("repair.md", heading), "give each older node [an empty directory]", "restart those in memory")
 	s.resumeWriter()
 	s.disk.stop()
 	testkit.Must(s, os.RemoveAll(s.store))

@@ -52,8 +52,10 @@ func (e *emitter) types(g *jen.Group) {
 		hooks, e.name("Unimplemented*Hooks"), e.name("*HookFuncs")))
 	ctx := jen.Qual("context", "Context")
 	g.Id(hooks).Interface(
-		e.id("Load*").Params(ctx, e.id("*Rows")).Error().Comment("// once, before the first apply: the rows on disk"),
-		e.id("Apply*").Params(ctx, jen.Index().Add(e.id("*Event"))).Error().Comment("// the events of each commit, in revision order, before it"),
+		e.id("Load*").Params(ctx, e.id("*Rows")).Error().
+			Comment("// the rows on disk, before the first apply; repeated if it fails"),
+		e.id("Apply*").Params(ctx, jen.Index().Add(e.id("*Event"))).Error().
+			Comment("// the changes, in revision order, before they are committed"),
 		e.id("mustEmbedUnimplemented*Hooks").Params(),
 	)
 	e.describe(g, "*HookFuncs implements *Hooks with two functions. Either may be nil.")
@@ -140,7 +142,7 @@ func (e *emitter) handles() {
 
 // hooks writes the option that registers hooks, and the methods of the two types that implement them.
 func (e *emitter) hooks() {
-	e.doc("With*Hooks sets the table's hooks. With fold.Open, use fold.Follow instead.")
+	e.doc("With*Hooks sets the table's hooks. With fold.Open, use fold.Hooks instead.")
 	e.Func().Add(e.id("With*Hooks")).Params(jen.Id("h").Add(e.id("*Hooks"))).Add(e.id("*Option")).Block(
 		jen.Return(fold("HooksOf").Types(e.id("*HookFuncs")).Call(
 			jen.Id("h"), e.id("*Hooks").Dot(e.name("Load*")), e.id("*Hooks").Dot(e.name("Apply*")))),

@@ -43,8 +43,8 @@ type (
 	FlagOption = runtime.TableOption
 	// FlagHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedFlagHooks, or use FlagHookFuncs.
 	FlagHooks interface {
-		LoadFlag(context.Context, FlagRows) error     // once, before the first apply: the rows on disk
-		ApplyFlag(context.Context, []FlagEvent) error // the events of each commit, in revision order, before it
+		LoadFlag(context.Context, FlagRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyFlag(context.Context, []FlagEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedFlagHooks()
 	}
 	// FlagHookFuncs implements FlagHooks with two functions. Either may be nil.
@@ -193,7 +193,7 @@ func NewFlagWriter(b runtime.Bucket, opts ...runtime.WriterOption) FlagWriter {
 // ParseFlag parses one entry of the bucket. It needs no fold.
 func ParseFlag(r runtime.RawEntry) (FlagEvent, *runtime.Rejection) { return FlagDesc.Parse(r) }
 
-// WithFlagHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithFlagHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithFlagHooks(h FlagHooks) FlagOption {
 	return runtime.HooksOf[FlagHookFuncs](h, FlagHooks.LoadFlag, FlagHooks.ApplyFlag)
 }

@@ -43,8 +43,8 @@ type (
 	OriginOption = runtime.TableOption
 	// OriginHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedOriginHooks, or use OriginHookFuncs.
 	OriginHooks interface {
-		LoadOrigin(context.Context, OriginRows) error     // once, before the first apply: the rows on disk
-		ApplyOrigin(context.Context, []OriginEvent) error // the events of each commit, in revision order, before it
+		LoadOrigin(context.Context, OriginRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyOrigin(context.Context, []OriginEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedOriginHooks()
 	}
 	// OriginHookFuncs implements OriginHooks with two functions. Either may be nil.
@@ -191,7 +191,7 @@ func NewOriginWriter(b runtime.Bucket, opts ...runtime.WriterOption) OriginWrite
 // ParseOrigin parses one entry of the bucket. It needs no fold.
 func ParseOrigin(r runtime.RawEntry) (OriginEvent, *runtime.Rejection) { return OriginDesc.Parse(r) }
 
-// WithOriginHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithOriginHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithOriginHooks(h OriginHooks) OriginOption {
 	return runtime.HooksOf[OriginHookFuncs](h, OriginHooks.LoadOrigin, OriginHooks.ApplyOrigin)
 }

@@ -49,8 +49,8 @@ type (
 	AccountOption = runtime.TableOption
 	// AccountHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedAccountHooks, or use AccountHookFuncs.
 	AccountHooks interface {
-		LoadAccount(context.Context, AccountRows) error     // once, before the first apply: the rows on disk
-		ApplyAccount(context.Context, []AccountEvent) error // the events of each commit, in revision order, before it
+		LoadAccount(context.Context, AccountRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyAccount(context.Context, []AccountEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedAccountHooks()
 	}
 	// AccountHookFuncs implements AccountHooks with two functions. Either may be nil.
@@ -82,8 +82,8 @@ type (
 	ReceiptOption = runtime.TableOption
 	// ReceiptHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedReceiptHooks, or use ReceiptHookFuncs.
 	ReceiptHooks interface {
-		LoadReceipt(context.Context, ReceiptRows) error     // once, before the first apply: the rows on disk
-		ApplyReceipt(context.Context, []ReceiptEvent) error // the events of each commit, in revision order, before it
+		LoadReceipt(context.Context, ReceiptRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyReceipt(context.Context, []ReceiptEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedReceiptHooks()
 	}
 	// ReceiptHookFuncs implements ReceiptHooks with two functions. Either may be nil.
@@ -195,7 +195,7 @@ func (t AccountTable) At(s *runtime.Snapshot) AccountTable { return AccountTable
 // ParseAccount parses one entry of the bucket. It needs no fold.
 func ParseAccount(r runtime.RawEntry) (AccountEvent, *runtime.Rejection) { return AccountDesc.Parse(r) }
 
-// WithAccountHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithAccountHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithAccountHooks(h AccountHooks) AccountOption {
 	return runtime.HooksOf[AccountHookFuncs](h, AccountHooks.LoadAccount, AccountHooks.ApplyAccount)
 }
@@ -297,7 +297,7 @@ func (t ReceiptTable) At(s *runtime.Snapshot) ReceiptTable { return ReceiptTable
 // ParseReceipt parses one entry of the bucket. It needs no fold.
 func ParseReceipt(r runtime.RawEntry) (ReceiptEvent, *runtime.Rejection) { return ReceiptDesc.Parse(r) }
 
-// WithReceiptHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithReceiptHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithReceiptHooks(h ReceiptHooks) ReceiptOption {
 	return runtime.HooksOf[ReceiptHookFuncs](h, ReceiptHooks.LoadReceipt, ReceiptHooks.ApplyReceipt)
 }

@@ -49,8 +49,8 @@ type (
 	MailOption = runtime.TableOption
 	// MailHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedMailHooks, or use MailHookFuncs.
 	MailHooks interface {
-		LoadMail(context.Context, MailRows) error     // once, before the first apply: the rows on disk
-		ApplyMail(context.Context, []MailEvent) error // the events of each commit, in revision order, before it
+		LoadMail(context.Context, MailRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyMail(context.Context, []MailEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedMailHooks()
 	}
 	// MailHookFuncs implements MailHooks with two functions. Either may be nil.
@@ -82,8 +82,8 @@ type (
 	RequestOption = runtime.TableOption
 	// RequestHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRequestHooks, or use RequestHookFuncs.
 	RequestHooks interface {
-		LoadRequest(context.Context, RequestRows) error     // once, before the first apply: the rows on disk
-		ApplyRequest(context.Context, []RequestEvent) error // the events of each commit, in revision order, before it
+		LoadRequest(context.Context, RequestRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyRequest(context.Context, []RequestEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedRequestHooks()
 	}
 	// RequestHookFuncs implements RequestHooks with two functions. Either may be nil.
@@ -195,7 +195,7 @@ func (t MailTable) At(s *runtime.Snapshot) MailTable { return MailTable{t.Table.
 // ParseMail parses one entry of the bucket. It needs no fold.
 func ParseMail(r runtime.RawEntry) (MailEvent, *runtime.Rejection) { return MailDesc.Parse(r) }
 
-// WithMailHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithMailHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithMailHooks(h MailHooks) MailOption {
 	return runtime.HooksOf[MailHookFuncs](h, MailHooks.LoadMail, MailHooks.ApplyMail)
 }
@@ -297,7 +297,7 @@ func (t RequestTable) At(s *runtime.Snapshot) RequestTable { return RequestTable
 // ParseRequest parses one entry of the bucket. It needs no fold.
 func ParseRequest(r runtime.RawEntry) (RequestEvent, *runtime.Rejection) { return RequestDesc.Parse(r) }
 
-// WithRequestHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithRequestHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithRequestHooks(h RequestHooks) RequestOption {
 	return runtime.HooksOf[RequestHookFuncs](h, RequestHooks.LoadRequest, RequestHooks.ApplyRequest)
 }

@@ -43,8 +43,8 @@ type (
 	DomainOption = runtime.TableOption
 	// DomainHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedDomainHooks, or use DomainHookFuncs.
 	DomainHooks interface {
-		LoadDomain(context.Context, DomainRows) error     // once, before the first apply: the rows on disk
-		ApplyDomain(context.Context, []DomainEvent) error // the events of each commit, in revision order, before it
+		LoadDomain(context.Context, DomainRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyDomain(context.Context, []DomainEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedDomainHooks()
 	}
 	// DomainHookFuncs implements DomainHooks with two functions. Either may be nil.
@@ -81,8 +81,8 @@ type (
 	CertOption = runtime.TableOption
 	// CertHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedCertHooks, or use CertHookFuncs.
 	CertHooks interface {
-		LoadCert(context.Context, CertRows) error     // once, before the first apply: the rows on disk
-		ApplyCert(context.Context, []CertEvent) error // the events of each commit, in revision order, before it
+		LoadCert(context.Context, CertRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyCert(context.Context, []CertEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedCertHooks()
 	}
 	// CertHookFuncs implements CertHooks with two functions. Either may be nil.
@@ -247,7 +247,7 @@ func NewDomainWriter(b runtime.Bucket, opts ...runtime.WriterOption) DomainWrite
 // ParseDomain parses one entry of the bucket. It needs no fold.
 func ParseDomain(r runtime.RawEntry) (DomainEvent, *runtime.Rejection) { return DomainDesc.Parse(r) }
 
-// WithDomainHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithDomainHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithDomainHooks(h DomainHooks) DomainOption {
 	return runtime.HooksOf[DomainHookFuncs](h, DomainHooks.LoadDomain, DomainHooks.ApplyDomain)
 }
@@ -421,7 +421,7 @@ func NewCertWriter(b runtime.Bucket, opts ...runtime.WriterOption) CertWriter {
 // ParseCert parses one entry of the bucket. It needs no fold.
 func ParseCert(r runtime.RawEntry) (CertEvent, *runtime.Rejection) { return CertDesc.Parse(r) }
 
-// WithCertHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithCertHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithCertHooks(h CertHooks) CertOption {
 	return runtime.HooksOf[CertHookFuncs](h, CertHooks.LoadCert, CertHooks.ApplyCert)
 }

@@ -43,8 +43,8 @@ type (
 	CredentialOption = runtime.TableOption
 	// CredentialHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedCredentialHooks, or use CredentialHookFuncs.
 	CredentialHooks interface {
-		LoadCredential(context.Context, CredentialRows) error     // once, before the first apply: the rows on disk
-		ApplyCredential(context.Context, []CredentialEvent) error // the events of each commit, in revision order, before it
+		LoadCredential(context.Context, CredentialRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyCredential(context.Context, []CredentialEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedCredentialHooks()
 	}
 	// CredentialHookFuncs implements CredentialHooks with two functions. Either may be nil.
@@ -196,7 +196,7 @@ func ParseCredential(r runtime.RawEntry) (CredentialEvent, *runtime.Rejection) {
 	return CredentialDesc.Parse(r)
 }
 
-// WithCredentialHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithCredentialHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithCredentialHooks(h CredentialHooks) CredentialOption {
 	return runtime.HooksOf[CredentialHookFuncs](h, CredentialHooks.LoadCredential, CredentialHooks.ApplyCredential)
 }

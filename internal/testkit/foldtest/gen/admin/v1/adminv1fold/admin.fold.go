@@ -42,8 +42,8 @@ type (
 	TenantOption = runtime.TableOption
 	// TenantHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedTenantHooks, or use TenantHookFuncs.
 	TenantHooks interface {
-		LoadTenant(context.Context, TenantRows) error     // once, before the first apply: the rows on disk
-		ApplyTenant(context.Context, []TenantEvent) error // the events of each commit, in revision order, before it
+		LoadTenant(context.Context, TenantRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyTenant(context.Context, []TenantEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedTenantHooks()
 	}
 	// TenantHookFuncs implements TenantHooks with two functions. Either may be nil.
@@ -79,8 +79,8 @@ type (
 	AppOption = runtime.TableOption
 	// AppHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedAppHooks, or use AppHookFuncs.
 	AppHooks interface {
-		LoadApp(context.Context, AppRows) error     // once, before the first apply: the rows on disk
-		ApplyApp(context.Context, []AppEvent) error // the events of each commit, in revision order, before it
+		LoadApp(context.Context, AppRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyApp(context.Context, []AppEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedAppHooks()
 	}
 	// AppHookFuncs implements AppHooks with two functions. Either may be nil.
@@ -227,7 +227,7 @@ func NewTenantWriter(b runtime.Bucket, opts ...runtime.WriterOption) TenantWrite
 // ParseTenant parses one entry of the bucket. It needs no fold.
 func ParseTenant(r runtime.RawEntry) (TenantEvent, *runtime.Rejection) { return TenantDesc.Parse(r) }
 
-// WithTenantHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithTenantHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithTenantHooks(h TenantHooks) TenantOption {
 	return runtime.HooksOf[TenantHookFuncs](h, TenantHooks.LoadTenant, TenantHooks.ApplyTenant)
 }
@@ -405,7 +405,7 @@ func NewAppWriter(b runtime.Bucket, opts ...runtime.WriterOption) AppWriter {
 // ParseApp parses one entry of the bucket. It needs no fold.
 func ParseApp(r runtime.RawEntry) (AppEvent, *runtime.Rejection) { return AppDesc.Parse(r) }
 
-// WithAppHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithAppHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithAppHooks(h AppHooks) AppOption {
 	return runtime.HooksOf[AppHookFuncs](h, AppHooks.LoadApp, AppHooks.ApplyApp)
 }

@@ -43,8 +43,8 @@ type (
 	BinaryOption = runtime.TableOption
 	// BinaryHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedBinaryHooks, or use BinaryHookFuncs.
 	BinaryHooks interface {
-		LoadBinary(context.Context, BinaryRows) error     // once, before the first apply: the rows on disk
-		ApplyBinary(context.Context, []BinaryEvent) error // the events of each commit, in revision order, before it
+		LoadBinary(context.Context, BinaryRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyBinary(context.Context, []BinaryEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedBinaryHooks()
 	}
 	// BinaryHookFuncs implements BinaryHooks with two functions. Either may be nil.
@@ -84,8 +84,8 @@ type (
 	JsonOption = runtime.TableOption
 	// JsonHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedJsonHooks, or use JsonHookFuncs.
 	JsonHooks interface {
-		LoadJson(context.Context, JsonRows) error     // once, before the first apply: the rows on disk
-		ApplyJson(context.Context, []JsonEvent) error // the events of each commit, in revision order, before it
+		LoadJson(context.Context, JsonRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyJson(context.Context, []JsonEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedJsonHooks()
 	}
 	// JsonHookFuncs implements JsonHooks with two functions. Either may be nil.
@@ -125,8 +125,8 @@ type (
 	JsonFilledOption = runtime.TableOption
 	// JsonFilledHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedJsonFilledHooks, or use JsonFilledHookFuncs.
 	JsonFilledHooks interface {
-		LoadJsonFilled(context.Context, JsonFilledRows) error     // once, before the first apply: the rows on disk
-		ApplyJsonFilled(context.Context, []JsonFilledEvent) error // the events of each commit, in revision order, before it
+		LoadJsonFilled(context.Context, JsonFilledRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyJsonFilled(context.Context, []JsonFilledEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedJsonFilledHooks()
 	}
 	// JsonFilledHookFuncs implements JsonFilledHooks with two functions. Either may be nil.
@@ -163,8 +163,8 @@ type (
 	SharedOption = runtime.TableOption
 	// SharedHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedSharedHooks, or use SharedHookFuncs.
 	SharedHooks interface {
-		LoadShared(context.Context, SharedRows) error     // once, before the first apply: the rows on disk
-		ApplyShared(context.Context, []SharedEvent) error // the events of each commit, in revision order, before it
+		LoadShared(context.Context, SharedRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyShared(context.Context, []SharedEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedSharedHooks()
 	}
 	// SharedHookFuncs implements SharedHooks with two functions. Either may be nil.
@@ -204,8 +204,8 @@ type (
 	RawBytesOption = runtime.TableOption
 	// RawBytesHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRawBytesHooks, or use RawBytesHookFuncs.
 	RawBytesHooks interface {
-		LoadRawBytes(context.Context, RawBytesRows) error     // once, before the first apply: the rows on disk
-		ApplyRawBytes(context.Context, []RawBytesEvent) error // the events of each commit, in revision order, before it
+		LoadRawBytes(context.Context, RawBytesRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyRawBytes(context.Context, []RawBytesEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedRawBytesHooks()
 	}
 	// RawBytesHookFuncs implements RawBytesHooks with two functions. Either may be nil.
@@ -242,8 +242,8 @@ type (
 	RawTextOption = runtime.TableOption
 	// RawTextHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRawTextHooks, or use RawTextHookFuncs.
 	RawTextHooks interface {
-		LoadRawText(context.Context, RawTextRows) error     // once, before the first apply: the rows on disk
-		ApplyRawText(context.Context, []RawTextEvent) error // the events of each commit, in revision order, before it
+		LoadRawText(context.Context, RawTextRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyRawText(context.Context, []RawTextEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedRawTextHooks()
 	}
 	// RawTextHookFuncs implements RawTextHooks with two functions. Either may be nil.
@@ -280,8 +280,8 @@ type (
 	RawOneOption = runtime.TableOption
 	// RawOneHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRawOneHooks, or use RawOneHookFuncs.
 	RawOneHooks interface {
-		LoadRawOne(context.Context, RawOneRows) error     // once, before the first apply: the rows on disk
-		ApplyRawOne(context.Context, []RawOneEvent) error // the events of each commit, in revision order, before it
+		LoadRawOne(context.Context, RawOneRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyRawOne(context.Context, []RawOneEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedRawOneHooks()
 	}
 	// RawOneHookFuncs implements RawOneHooks with two functions. Either may be nil.
@@ -318,8 +318,8 @@ type (
 	AnyRawOption = runtime.TableOption
 	// AnyRawHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedAnyRawHooks, or use AnyRawHookFuncs.
 	AnyRawHooks interface {
-		LoadAnyRaw(context.Context, AnyRawRows) error     // once, before the first apply: the rows on disk
-		ApplyAnyRaw(context.Context, []AnyRawEvent) error // the events of each commit, in revision order, before it
+		LoadAnyRaw(context.Context, AnyRawRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyAnyRaw(context.Context, []AnyRawEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedAnyRawHooks()
 	}
 	// AnyRawHookFuncs implements AnyRawHooks with two functions. Either may be nil.
@@ -356,8 +356,8 @@ type (
 	AnyJsonOption = runtime.TableOption
 	// AnyJsonHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedAnyJsonHooks, or use AnyJsonHookFuncs.
 	AnyJsonHooks interface {
-		LoadAnyJson(context.Context, AnyJsonRows) error     // once, before the first apply: the rows on disk
-		ApplyAnyJson(context.Context, []AnyJsonEvent) error // the events of each commit, in revision order, before it
+		LoadAnyJson(context.Context, AnyJsonRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyAnyJson(context.Context, []AnyJsonEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedAnyJsonHooks()
 	}
 	// AnyJsonHookFuncs implements AnyJsonHooks with two functions. Either may be nil.
@@ -394,8 +394,8 @@ type (
 	AnyBinaryOption = runtime.TableOption
 	// AnyBinaryHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedAnyBinaryHooks, or use AnyBinaryHookFuncs.
 	AnyBinaryHooks interface {
-		LoadAnyBinary(context.Context, AnyBinaryRows) error     // once, before the first apply: the rows on disk
-		ApplyAnyBinary(context.Context, []AnyBinaryEvent) error // the events of each commit, in revision order, before it
+		LoadAnyBinary(context.Context, AnyBinaryRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyAnyBinary(context.Context, []AnyBinaryEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedAnyBinaryHooks()
 	}
 	// AnyBinaryHookFuncs implements AnyBinaryHooks with two functions. Either may be nil.
@@ -432,8 +432,8 @@ type (
 	CheckedOption = runtime.TableOption
 	// CheckedHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedCheckedHooks, or use CheckedHookFuncs.
 	CheckedHooks interface {
-		LoadChecked(context.Context, CheckedRows) error     // once, before the first apply: the rows on disk
-		ApplyChecked(context.Context, []CheckedEvent) error // the events of each commit, in revision order, before it
+		LoadChecked(context.Context, CheckedRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyChecked(context.Context, []CheckedEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedCheckedHooks()
 	}
 	// CheckedHookFuncs implements CheckedHooks with two functions. Either may be nil.
@@ -470,8 +470,8 @@ type (
 	CheckedFilledOption = runtime.TableOption
 	// CheckedFilledHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedCheckedFilledHooks, or use CheckedFilledHookFuncs.
 	CheckedFilledHooks interface {
-		LoadCheckedFilled(context.Context, CheckedFilledRows) error     // once, before the first apply: the rows on disk
-		ApplyCheckedFilled(context.Context, []CheckedFilledEvent) error // the events of each commit, in revision order, before it
+		LoadCheckedFilled(context.Context, CheckedFilledRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyCheckedFilled(context.Context, []CheckedFilledEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedCheckedFilledHooks()
 	}
 	// CheckedFilledHookFuncs implements CheckedFilledHooks with two functions. Either may be nil.
@@ -508,8 +508,8 @@ type (
 	CheckedHaltOption = runtime.TableOption
 	// CheckedHaltHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedCheckedHaltHooks, or use CheckedHaltHookFuncs.
 	CheckedHaltHooks interface {
-		LoadCheckedHalt(context.Context, CheckedHaltRows) error     // once, before the first apply: the rows on disk
-		ApplyCheckedHalt(context.Context, []CheckedHaltEvent) error // the events of each commit, in revision order, before it
+		LoadCheckedHalt(context.Context, CheckedHaltRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyCheckedHalt(context.Context, []CheckedHaltEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedCheckedHaltHooks()
 	}
 	// CheckedHaltHookFuncs implements CheckedHaltHooks with two functions. Either may be nil.
@@ -701,7 +701,7 @@ func NewBinaryWriter(b runtime.Bucket, opts ...runtime.WriterOption) BinaryWrite
 // ParseBinary parses one entry of the bucket. It needs no fold.
 func ParseBinary(r runtime.RawEntry) (BinaryEvent, *runtime.Rejection) { return BinaryDesc.Parse(r) }
 
-// WithBinaryHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithBinaryHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithBinaryHooks(h BinaryHooks) BinaryOption {
 	return runtime.HooksOf[BinaryHookFuncs](h, BinaryHooks.LoadBinary, BinaryHooks.ApplyBinary)
 }
@@ -860,7 +860,7 @@ func NewJsonWriter(b runtime.Bucket, opts ...runtime.WriterOption) JsonWriter {
 // ParseJson parses one entry of the bucket. It needs no fold.
 func ParseJson(r runtime.RawEntry) (JsonEvent, *runtime.Rejection) { return JsonDesc.Parse(r) }
 
-// WithJsonHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithJsonHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithJsonHooks(h JsonHooks) JsonOption {
 	return runtime.HooksOf[JsonHookFuncs](h, JsonHooks.LoadJson, JsonHooks.ApplyJson)
 }
@@ -1028,7 +1028,7 @@ func ParseJsonFilled(r runtime.RawEntry) (JsonFilledEvent, *runtime.Rejection) {
 	return JsonFilledDesc.Parse(r)
 }
 
-// WithJsonFilledHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithJsonFilledHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithJsonFilledHooks(h JsonFilledHooks) JsonFilledOption {
 	return runtime.HooksOf[JsonFilledHookFuncs](h, JsonFilledHooks.LoadJsonFilled, JsonFilledHooks.ApplyJsonFilled)
 }
@@ -1186,7 +1186,7 @@ func NewSharedWriter(b runtime.Bucket, opts ...runtime.WriterOption) SharedWrite
 // ParseShared parses one entry of the bucket. It needs no fold.
 func ParseShared(r runtime.RawEntry) (SharedEvent, *runtime.Rejection) { return SharedDesc.Parse(r) }
 
-// WithSharedHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithSharedHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithSharedHooks(h SharedHooks) SharedOption {
 	return runtime.HooksOf[SharedHookFuncs](h, SharedHooks.LoadShared, SharedHooks.ApplyShared)
 }
@@ -1349,7 +1349,7 @@ func ParseRawBytes(r runtime.RawEntry) (RawBytesEvent, *runtime.Rejection) {
 	return RawBytesDesc.Parse(r)
 }
 
-// WithRawBytesHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithRawBytesHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithRawBytesHooks(h RawBytesHooks) RawBytesOption {
 	return runtime.HooksOf[RawBytesHookFuncs](h, RawBytesHooks.LoadRawBytes, RawBytesHooks.ApplyRawBytes)
 }
@@ -1502,7 +1502,7 @@ func NewRawTextWriter(b runtime.Bucket, opts ...runtime.WriterOption) RawTextWri
 // ParseRawText parses one entry of the bucket. It needs no fold.
 func ParseRawText(r runtime.RawEntry) (RawTextEvent, *runtime.Rejection) { return RawTextDesc.Parse(r) }
 
-// WithRawTextHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithRawTextHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithRawTextHooks(h RawTextHooks) RawTextOption {
 	return runtime.HooksOf[RawTextHookFuncs](h, RawTextHooks.LoadRawText, RawTextHooks.ApplyRawText)
 }
@@ -1658,7 +1658,7 @@ func NewRawOneWriter(b runtime.Bucket, opts ...runtime.WriterOption) RawOneWrite
 // ParseRawOne parses one entry of the bucket. It needs no fold.
 func ParseRawOne(r runtime.RawEntry) (RawOneEvent, *runtime.Rejection) { return RawOneDesc.Parse(r) }
 
-// WithRawOneHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithRawOneHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithRawOneHooks(h RawOneHooks) RawOneOption {
 	return runtime.HooksOf[RawOneHookFuncs](h, RawOneHooks.LoadRawOne, RawOneHooks.ApplyRawOne)
 }
@@ -1814,7 +1814,7 @@ func NewAnyRawWriter(b runtime.Bucket, opts ...runtime.WriterOption) AnyRawWrite
 // ParseAnyRaw parses one entry of the bucket. It needs no fold.
 func ParseAnyRaw(r runtime.RawEntry) (AnyRawEvent, *runtime.Rejection) { return AnyRawDesc.Parse(r) }
 
-// WithAnyRawHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithAnyRawHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithAnyRawHooks(h AnyRawHooks) AnyRawOption {
 	return runtime.HooksOf[AnyRawHookFuncs](h, AnyRawHooks.LoadAnyRaw, AnyRawHooks.ApplyAnyRaw)
 }
@@ -1970,7 +1970,7 @@ func NewAnyJsonWriter(b runtime.Bucket, opts ...runtime.WriterOption) AnyJsonWri
 // ParseAnyJson parses one entry of the bucket. It needs no fold.
 func ParseAnyJson(r runtime.RawEntry) (AnyJsonEvent, *runtime.Rejection) { return AnyJsonDesc.Parse(r) }
 
-// WithAnyJsonHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithAnyJsonHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithAnyJsonHooks(h AnyJsonHooks) AnyJsonOption {
 	return runtime.HooksOf[AnyJsonHookFuncs](h, AnyJsonHooks.LoadAnyJson, AnyJsonHooks.ApplyAnyJson)
 }
@@ -2130,7 +2130,7 @@ func ParseAnyBinary(r runtime.RawEntry) (AnyBinaryEvent, *runtime.Rejection) {
 	return AnyBinaryDesc.Parse(r)
 }
 
-// WithAnyBinaryHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithAnyBinaryHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithAnyBinaryHooks(h AnyBinaryHooks) AnyBinaryOption {
 	return runtime.HooksOf[AnyBinaryHookFuncs](h, AnyBinaryHooks.LoadAnyBinary, AnyBinaryHooks.ApplyAnyBinary)
 }
@@ -2288,7 +2288,7 @@ func NewCheckedWriter(b runtime.Bucket, opts ...runtime.WriterOption) CheckedWri
 // ParseChecked parses one entry of the bucket. It needs no fold.
 func ParseChecked(r runtime.RawEntry) (CheckedEvent, *runtime.Rejection) { return CheckedDesc.Parse(r) }
 
-// WithCheckedHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithCheckedHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithCheckedHooks(h CheckedHooks) CheckedOption {
 	return runtime.HooksOf[CheckedHookFuncs](h, CheckedHooks.LoadChecked, CheckedHooks.ApplyChecked)
 }
@@ -2452,7 +2452,7 @@ func ParseCheckedFilled(r runtime.RawEntry) (CheckedFilledEvent, *runtime.Reject
 	return CheckedFilledDesc.Parse(r)
 }
 
-// WithCheckedFilledHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithCheckedFilledHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithCheckedFilledHooks(h CheckedFilledHooks) CheckedFilledOption {
 	return runtime.HooksOf[CheckedFilledHookFuncs](h, CheckedFilledHooks.LoadCheckedFilled, CheckedFilledHooks.ApplyCheckedFilled)
 }
@@ -2620,7 +2620,7 @@ func ParseCheckedHalt(r runtime.RawEntry) (CheckedHaltEvent, *runtime.Rejection)
 	return CheckedHaltDesc.Parse(r)
 }
 
-// WithCheckedHaltHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithCheckedHaltHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithCheckedHaltHooks(h CheckedHaltHooks) CheckedHaltOption {
 	return runtime.HooksOf[CheckedHaltHookFuncs](h, CheckedHaltHooks.LoadCheckedHalt, CheckedHaltHooks.ApplyCheckedHalt)
 }

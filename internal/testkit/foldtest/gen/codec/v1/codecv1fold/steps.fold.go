@@ -42,8 +42,8 @@ type (
 	StepOneOption = runtime.TableOption
 	// StepOneHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedStepOneHooks, or use StepOneHookFuncs.
 	StepOneHooks interface {
-		LoadStepOne(context.Context, StepOneRows) error     // once, before the first apply: the rows on disk
-		ApplyStepOne(context.Context, []StepOneEvent) error // the events of each commit, in revision order, before it
+		LoadStepOne(context.Context, StepOneRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyStepOne(context.Context, []StepOneEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedStepOneHooks()
 	}
 	// StepOneHookFuncs implements StepOneHooks with two functions. Either may be nil.
@@ -79,8 +79,8 @@ type (
 	StepTwoOption = runtime.TableOption
 	// StepTwoHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedStepTwoHooks, or use StepTwoHookFuncs.
 	StepTwoHooks interface {
-		LoadStepTwo(context.Context, StepTwoRows) error     // once, before the first apply: the rows on disk
-		ApplyStepTwo(context.Context, []StepTwoEvent) error // the events of each commit, in revision order, before it
+		LoadStepTwo(context.Context, StepTwoRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyStepTwo(context.Context, []StepTwoEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedStepTwoHooks()
 	}
 	// StepTwoHookFuncs implements StepTwoHooks with two functions. Either may be nil.
@@ -116,8 +116,8 @@ type (
 	StepThreeOption = runtime.TableOption
 	// StepThreeHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedStepThreeHooks, or use StepThreeHookFuncs.
 	StepThreeHooks interface {
-		LoadStepThree(context.Context, StepThreeRows) error     // once, before the first apply: the rows on disk
-		ApplyStepThree(context.Context, []StepThreeEvent) error // the events of each commit, in revision order, before it
+		LoadStepThree(context.Context, StepThreeRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyStepThree(context.Context, []StepThreeEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedStepThreeHooks()
 	}
 	// StepThreeHookFuncs implements StepThreeHooks with two functions. Either may be nil.
@@ -153,8 +153,8 @@ type (
 	StepFourOption = runtime.TableOption
 	// StepFourHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedStepFourHooks, or use StepFourHookFuncs.
 	StepFourHooks interface {
-		LoadStepFour(context.Context, StepFourRows) error     // once, before the first apply: the rows on disk
-		ApplyStepFour(context.Context, []StepFourEvent) error // the events of each commit, in revision order, before it
+		LoadStepFour(context.Context, StepFourRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyStepFour(context.Context, []StepFourEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedStepFourHooks()
 	}
 	// StepFourHookFuncs implements StepFourHooks with two functions. Either may be nil.
@@ -307,7 +307,7 @@ func NewStepOneWriter(b runtime.Bucket, opts ...runtime.WriterOption) StepOneWri
 // ParseStepOne parses one entry of the bucket. It needs no fold.
 func ParseStepOne(r runtime.RawEntry) (StepOneEvent, *runtime.Rejection) { return StepOneDesc.Parse(r) }
 
-// WithStepOneHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithStepOneHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithStepOneHooks(h StepOneHooks) StepOneOption {
 	return runtime.HooksOf[StepOneHookFuncs](h, StepOneHooks.LoadStepOne, StepOneHooks.ApplyStepOne)
 }
@@ -463,7 +463,7 @@ func NewStepTwoWriter(b runtime.Bucket, opts ...runtime.WriterOption) StepTwoWri
 // ParseStepTwo parses one entry of the bucket. It needs no fold.
 func ParseStepTwo(r runtime.RawEntry) (StepTwoEvent, *runtime.Rejection) { return StepTwoDesc.Parse(r) }
 
-// WithStepTwoHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithStepTwoHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithStepTwoHooks(h StepTwoHooks) StepTwoOption {
 	return runtime.HooksOf[StepTwoHookFuncs](h, StepTwoHooks.LoadStepTwo, StepTwoHooks.ApplyStepTwo)
 }
@@ -623,7 +623,7 @@ func ParseStepThree(r runtime.RawEntry) (StepThreeEvent, *runtime.Rejection) {
 	return StepThreeDesc.Parse(r)
 }
 
-// WithStepThreeHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithStepThreeHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithStepThreeHooks(h StepThreeHooks) StepThreeOption {
 	return runtime.HooksOf[StepThreeHookFuncs](h, StepThreeHooks.LoadStepThree, StepThreeHooks.ApplyStepThree)
 }
@@ -785,7 +785,7 @@ func ParseStepFour(r runtime.RawEntry) (StepFourEvent, *runtime.Rejection) {
 	return StepFourDesc.Parse(r)
 }
 
-// WithStepFourHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithStepFourHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithStepFourHooks(h StepFourHooks) StepFourOption {
 	return runtime.HooksOf[StepFourHookFuncs](h, StepFourHooks.LoadStepFour, StepFourHooks.ApplyStepFour)
 }

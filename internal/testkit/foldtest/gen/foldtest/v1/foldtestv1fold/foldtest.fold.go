@@ -43,8 +43,8 @@ type (
 	RouteOption = runtime.TableOption
 	// RouteHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRouteHooks, or use RouteHookFuncs.
 	RouteHooks interface {
-		LoadRoute(context.Context, RouteRows) error     // once, before the first apply: the rows on disk
-		ApplyRoute(context.Context, []RouteEvent) error // the events of each commit, in revision order, before it
+		LoadRoute(context.Context, RouteRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyRoute(context.Context, []RouteEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedRouteHooks()
 	}
 	// RouteHookFuncs implements RouteHooks with two functions. Either may be nil.
@@ -81,8 +81,8 @@ type (
 	RouteMetaOption = runtime.TableOption
 	// RouteMetaHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRouteMetaHooks, or use RouteMetaHookFuncs.
 	RouteMetaHooks interface {
-		LoadRouteMeta(context.Context, RouteMetaRows) error     // once, before the first apply: the rows on disk
-		ApplyRouteMeta(context.Context, []RouteMetaEvent) error // the events of each commit, in revision order, before it
+		LoadRouteMeta(context.Context, RouteMetaRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyRouteMeta(context.Context, []RouteMetaEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedRouteMetaHooks()
 	}
 	// RouteMetaHookFuncs implements RouteMetaHooks with two functions. Either may be nil.
@@ -119,8 +119,8 @@ type (
 	SettingsOption = runtime.TableOption
 	// SettingsHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedSettingsHooks, or use SettingsHookFuncs.
 	SettingsHooks interface {
-		LoadSettings(context.Context, SettingsRows) error     // once, before the first apply: the rows on disk
-		ApplySettings(context.Context, []SettingsEvent) error // the events of each commit, in revision order, before it
+		LoadSettings(context.Context, SettingsRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplySettings(context.Context, []SettingsEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedSettingsHooks()
 	}
 	// SettingsHookFuncs implements SettingsHooks with two functions. Either may be nil.
@@ -160,8 +160,8 @@ type (
 	SessionOption = runtime.TableOption
 	// SessionHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedSessionHooks, or use SessionHookFuncs.
 	SessionHooks interface {
-		LoadSession(context.Context, SessionRows) error     // once, before the first apply: the rows on disk
-		ApplySession(context.Context, []SessionEvent) error // the events of each commit, in revision order, before it
+		LoadSession(context.Context, SessionRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplySession(context.Context, []SessionEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedSessionHooks()
 	}
 	// SessionHookFuncs implements SessionHooks with two functions. Either may be nil.
@@ -198,8 +198,8 @@ type (
 	DroppedOption = runtime.TableOption
 	// DroppedHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedDroppedHooks, or use DroppedHookFuncs.
 	DroppedHooks interface {
-		LoadDropped(context.Context, DroppedRows) error     // once, before the first apply: the rows on disk
-		ApplyDropped(context.Context, []DroppedEvent) error // the events of each commit, in revision order, before it
+		LoadDropped(context.Context, DroppedRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyDropped(context.Context, []DroppedEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedDroppedHooks()
 	}
 	// DroppedHookFuncs implements DroppedHooks with two functions. Either may be nil.
@@ -236,8 +236,8 @@ type (
 	HaltedOption = runtime.TableOption
 	// HaltedHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedHaltedHooks, or use HaltedHookFuncs.
 	HaltedHooks interface {
-		LoadHalted(context.Context, HaltedRows) error     // once, before the first apply: the rows on disk
-		ApplyHalted(context.Context, []HaltedEvent) error // the events of each commit, in revision order, before it
+		LoadHalted(context.Context, HaltedRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyHalted(context.Context, []HaltedEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedHaltedHooks()
 	}
 	// HaltedHookFuncs implements HaltedHooks with two functions. Either may be nil.
@@ -274,8 +274,8 @@ type (
 	DocOption = runtime.TableOption
 	// DocHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedDocHooks, or use DocHookFuncs.
 	DocHooks interface {
-		LoadDoc(context.Context, DocRows) error     // once, before the first apply: the rows on disk
-		ApplyDoc(context.Context, []DocEvent) error // the events of each commit, in revision order, before it
+		LoadDoc(context.Context, DocRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyDoc(context.Context, []DocEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedDocHooks()
 	}
 	// DocHookFuncs implements DocHooks with two functions. Either may be nil.
@@ -312,8 +312,8 @@ type (
 	UnsetOption = runtime.TableOption
 	// UnsetHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedUnsetHooks, or use UnsetHookFuncs.
 	UnsetHooks interface {
-		LoadUnset(context.Context, UnsetRows) error     // once, before the first apply: the rows on disk
-		ApplyUnset(context.Context, []UnsetEvent) error // the events of each commit, in revision order, before it
+		LoadUnset(context.Context, UnsetRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyUnset(context.Context, []UnsetEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedUnsetHooks()
 	}
 	// UnsetHookFuncs implements UnsetHooks with two functions. Either may be nil.
@@ -350,8 +350,8 @@ type (
 	ForeignOption = runtime.TableOption
 	// ForeignHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedForeignHooks, or use ForeignHookFuncs.
 	ForeignHooks interface {
-		LoadForeign(context.Context, ForeignRows) error     // once, before the first apply: the rows on disk
-		ApplyForeign(context.Context, []ForeignEvent) error // the events of each commit, in revision order, before it
+		LoadForeign(context.Context, ForeignRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyForeign(context.Context, []ForeignEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedForeignHooks()
 	}
 	// ForeignHookFuncs implements ForeignHooks with two functions. Either may be nil.
@@ -388,8 +388,8 @@ type (
 	OverlappingOption = runtime.TableOption
 	// OverlappingHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedOverlappingHooks, or use OverlappingHookFuncs.
 	OverlappingHooks interface {
-		LoadOverlapping(context.Context, OverlappingRows) error     // once, before the first apply: the rows on disk
-		ApplyOverlapping(context.Context, []OverlappingEvent) error // the events of each commit, in revision order, before it
+		LoadOverlapping(context.Context, OverlappingRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyOverlapping(context.Context, []OverlappingEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedOverlappingHooks()
 	}
 	// OverlappingHookFuncs implements OverlappingHooks with two functions. Either may be nil.
@@ -565,7 +565,7 @@ func NewRouteWriter(b runtime.Bucket, opts ...runtime.WriterOption) RouteWriter 
 // ParseRoute parses one entry of the bucket. It needs no fold.
 func ParseRoute(r runtime.RawEntry) (RouteEvent, *runtime.Rejection) { return RouteDesc.Parse(r) }
 
-// WithRouteHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithRouteHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithRouteHooks(h RouteHooks) RouteOption {
 	return runtime.HooksOf[RouteHookFuncs](h, RouteHooks.LoadRoute, RouteHooks.ApplyRoute)
 }
@@ -732,7 +732,7 @@ func ParseRouteMeta(r runtime.RawEntry) (RouteMetaEvent, *runtime.Rejection) {
 	return RouteMetaDesc.Parse(r)
 }
 
-// WithRouteMetaHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithRouteMetaHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithRouteMetaHooks(h RouteMetaHooks) RouteMetaOption {
 	return runtime.HooksOf[RouteMetaHookFuncs](h, RouteMetaHooks.LoadRouteMeta, RouteMetaHooks.ApplyRouteMeta)
 }
@@ -894,7 +894,7 @@ func ParseSettings(r runtime.RawEntry) (SettingsEvent, *runtime.Rejection) {
 	return SettingsDesc.Parse(r)
 }
 
-// WithSettingsHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithSettingsHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithSettingsHooks(h SettingsHooks) SettingsOption {
 	return runtime.HooksOf[SettingsHookFuncs](h, SettingsHooks.LoadSettings, SettingsHooks.ApplySettings)
 }
@@ -1057,7 +1057,7 @@ func NewSessionWriter(b runtime.Bucket, opts ...runtime.WriterOption) SessionWri
 // ParseSession parses one entry of the bucket. It needs no fold.
 func ParseSession(r runtime.RawEntry) (SessionEvent, *runtime.Rejection) { return SessionDesc.Parse(r) }
 
-// WithSessionHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithSessionHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithSessionHooks(h SessionHooks) SessionOption {
 	return runtime.HooksOf[SessionHookFuncs](h, SessionHooks.LoadSession, SessionHooks.ApplySession)
 }
@@ -1215,7 +1215,7 @@ func NewDroppedWriter(b runtime.Bucket, opts ...runtime.WriterOption) DroppedWri
 // ParseDropped parses one entry of the bucket. It needs no fold.
 func ParseDropped(r runtime.RawEntry) (DroppedEvent, *runtime.Rejection) { return DroppedDesc.Parse(r) }
 
-// WithDroppedHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithDroppedHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithDroppedHooks(h DroppedHooks) DroppedOption {
 	return runtime.HooksOf[DroppedHookFuncs](h, DroppedHooks.LoadDropped, DroppedHooks.ApplyDropped)
 }
@@ -1371,7 +1371,7 @@ func NewHaltedWriter(b runtime.Bucket, opts ...runtime.WriterOption) HaltedWrite
 // ParseHalted parses one entry of the bucket. It needs no fold.
 func ParseHalted(r runtime.RawEntry) (HaltedEvent, *runtime.Rejection) { return HaltedDesc.Parse(r) }
 
-// WithHaltedHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithHaltedHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithHaltedHooks(h HaltedHooks) HaltedOption {
 	return runtime.HooksOf[HaltedHookFuncs](h, HaltedHooks.LoadHalted, HaltedHooks.ApplyHalted)
 }
@@ -1533,7 +1533,7 @@ func NewDocWriter(b runtime.Bucket, opts ...runtime.WriterOption) DocWriter {
 // ParseDoc parses one entry of the bucket. It needs no fold.
 func ParseDoc(r runtime.RawEntry) (DocEvent, *runtime.Rejection) { return DocDesc.Parse(r) }
 
-// WithDocHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithDocHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithDocHooks(h DocHooks) DocOption {
 	return runtime.HooksOf[DocHookFuncs](h, DocHooks.LoadDoc, DocHooks.ApplyDoc)
 }
@@ -1690,7 +1690,7 @@ func NewUnsetWriter(b runtime.Bucket, opts ...runtime.WriterOption) UnsetWriter 
 // ParseUnset parses one entry of the bucket. It needs no fold.
 func ParseUnset(r runtime.RawEntry) (UnsetEvent, *runtime.Rejection) { return UnsetDesc.Parse(r) }
 
-// WithUnsetHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithUnsetHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithUnsetHooks(h UnsetHooks) UnsetOption {
 	return runtime.HooksOf[UnsetHookFuncs](h, UnsetHooks.LoadUnset, UnsetHooks.ApplyUnset)
 }
@@ -1848,7 +1848,7 @@ func NewForeignWriter(b runtime.Bucket, opts ...runtime.WriterOption) ForeignWri
 // ParseForeign parses one entry of the bucket. It needs no fold.
 func ParseForeign(r runtime.RawEntry) (ForeignEvent, *runtime.Rejection) { return ForeignDesc.Parse(r) }
 
-// WithForeignHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithForeignHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithForeignHooks(h ForeignHooks) ForeignOption {
 	return runtime.HooksOf[ForeignHookFuncs](h, ForeignHooks.LoadForeign, ForeignHooks.ApplyForeign)
 }
@@ -2015,7 +2015,7 @@ func ParseOverlapping(r runtime.RawEntry) (OverlappingEvent, *runtime.Rejection)
 	return OverlappingDesc.Parse(r)
 }
 
-// WithOverlappingHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithOverlappingHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithOverlappingHooks(h OverlappingHooks) OverlappingOption {
 	return runtime.HooksOf[OverlappingHookFuncs](h, OverlappingHooks.LoadOverlapping, OverlappingHooks.ApplyOverlapping)
 }

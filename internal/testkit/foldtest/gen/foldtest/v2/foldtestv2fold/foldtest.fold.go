@@ -43,8 +43,8 @@ type (
 	RouteOption = runtime.TableOption
 	// RouteHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRouteHooks, or use RouteHookFuncs.
 	RouteHooks interface {
-		LoadRoute(context.Context, RouteRows) error     // once, before the first apply: the rows on disk
-		ApplyRoute(context.Context, []RouteEvent) error // the events of each commit, in revision order, before it
+		LoadRoute(context.Context, RouteRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyRoute(context.Context, []RouteEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedRouteHooks()
 	}
 	// RouteHookFuncs implements RouteHooks with two functions. Either may be nil.
@@ -188,7 +188,7 @@ func NewRouteWriter(b runtime.Bucket, opts ...runtime.WriterOption) RouteWriter 
 // ParseRoute parses one entry of the bucket. It needs no fold.
 func ParseRoute(r runtime.RawEntry) (RouteEvent, *runtime.Rejection) { return RouteDesc.Parse(r) }
 
-// WithRouteHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithRouteHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithRouteHooks(h RouteHooks) RouteOption {
 	return runtime.HooksOf[RouteHookFuncs](h, RouteHooks.LoadRoute, RouteHooks.ApplyRoute)
 }

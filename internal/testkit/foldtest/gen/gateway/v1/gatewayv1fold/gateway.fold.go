@@ -43,8 +43,8 @@ type (
 	RuleOption = runtime.TableOption
 	// RuleHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRuleHooks, or use RuleHookFuncs.
 	RuleHooks interface {
-		LoadRule(context.Context, RuleRows) error     // once, before the first apply: the rows on disk
-		ApplyRule(context.Context, []RuleEvent) error // the events of each commit, in revision order, before it
+		LoadRule(context.Context, RuleRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyRule(context.Context, []RuleEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedRuleHooks()
 	}
 	// RuleHookFuncs implements RuleHooks with two functions. Either may be nil.
@@ -81,8 +81,8 @@ type (
 	TunnelOption = runtime.TableOption
 	// TunnelHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedTunnelHooks, or use TunnelHookFuncs.
 	TunnelHooks interface {
-		LoadTunnel(context.Context, TunnelRows) error     // once, before the first apply: the rows on disk
-		ApplyTunnel(context.Context, []TunnelEvent) error // the events of each commit, in revision order, before it
+		LoadTunnel(context.Context, TunnelRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyTunnel(context.Context, []TunnelEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedTunnelHooks()
 	}
 	// TunnelHookFuncs implements TunnelHooks with two functions. Either may be nil.
@@ -119,8 +119,8 @@ type (
 	ClaimOption = runtime.TableOption
 	// ClaimHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedClaimHooks, or use ClaimHookFuncs.
 	ClaimHooks interface {
-		LoadClaim(context.Context, ClaimRows) error     // once, before the first apply: the rows on disk
-		ApplyClaim(context.Context, []ClaimEvent) error // the events of each commit, in revision order, before it
+		LoadClaim(context.Context, ClaimRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyClaim(context.Context, []ClaimEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedClaimHooks()
 	}
 	// ClaimHookFuncs implements ClaimHooks with two functions. Either may be nil.
@@ -275,7 +275,7 @@ func NewRuleWriter(b runtime.Bucket, opts ...runtime.WriterOption) RuleWriter {
 // ParseRule parses one entry of the bucket. It needs no fold.
 func ParseRule(r runtime.RawEntry) (RuleEvent, *runtime.Rejection) { return RuleDesc.Parse(r) }
 
-// WithRuleHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithRuleHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithRuleHooks(h RuleHooks) RuleOption {
 	return runtime.HooksOf[RuleHookFuncs](h, RuleHooks.LoadRule, RuleHooks.ApplyRule)
 }
@@ -436,7 +436,7 @@ func NewTunnelWriter(b runtime.Bucket, opts ...runtime.WriterOption) TunnelWrite
 // ParseTunnel parses one entry of the bucket. It needs no fold.
 func ParseTunnel(r runtime.RawEntry) (TunnelEvent, *runtime.Rejection) { return TunnelDesc.Parse(r) }
 
-// WithTunnelHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithTunnelHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithTunnelHooks(h TunnelHooks) TunnelOption {
 	return runtime.HooksOf[TunnelHookFuncs](h, TunnelHooks.LoadTunnel, TunnelHooks.ApplyTunnel)
 }
@@ -592,7 +592,7 @@ func NewClaimWriter(b runtime.Bucket, opts ...runtime.WriterOption) ClaimWriter 
 // ParseClaim parses one entry of the bucket. It needs no fold.
 func ParseClaim(r runtime.RawEntry) (ClaimEvent, *runtime.Rejection) { return ClaimDesc.Parse(r) }
 
-// WithClaimHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithClaimHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithClaimHooks(h ClaimHooks) ClaimOption {
 	return runtime.HooksOf[ClaimHookFuncs](h, ClaimHooks.LoadClaim, ClaimHooks.ApplyClaim)
 }

@@ -42,8 +42,8 @@ type (
 	RouteOneOption = runtime.TableOption
 	// RouteOneHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRouteOneHooks, or use RouteOneHookFuncs.
 	RouteOneHooks interface {
-		LoadRouteOne(context.Context, RouteOneRows) error     // once, before the first apply: the rows on disk
-		ApplyRouteOne(context.Context, []RouteOneEvent) error // the events of each commit, in revision order, before it
+		LoadRouteOne(context.Context, RouteOneRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyRouteOne(context.Context, []RouteOneEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedRouteOneHooks()
 	}
 	// RouteOneHookFuncs implements RouteOneHooks with two functions. Either may be nil.
@@ -79,8 +79,8 @@ type (
 	RouteThreeOption = runtime.TableOption
 	// RouteThreeHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRouteThreeHooks, or use RouteThreeHookFuncs.
 	RouteThreeHooks interface {
-		LoadRouteThree(context.Context, RouteThreeRows) error     // once, before the first apply: the rows on disk
-		ApplyRouteThree(context.Context, []RouteThreeEvent) error // the events of each commit, in revision order, before it
+		LoadRouteThree(context.Context, RouteThreeRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyRouteThree(context.Context, []RouteThreeEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedRouteThreeHooks()
 	}
 	// RouteThreeHookFuncs implements RouteThreeHooks with two functions. Either may be nil.
@@ -253,7 +253,7 @@ func ParseRouteOne(r runtime.RawEntry) (RouteOneEvent, *runtime.Rejection) {
 	return RouteOneDesc.Parse(r)
 }
 
-// WithRouteOneHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithRouteOneHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithRouteOneHooks(h RouteOneHooks) RouteOneOption {
 	return runtime.HooksOf[RouteOneHookFuncs](h, RouteOneHooks.LoadRouteOne, RouteOneHooks.ApplyRouteOne)
 }
@@ -479,7 +479,7 @@ func ParseRouteThree(r runtime.RawEntry) (RouteThreeEvent, *runtime.Rejection) {
 	return RouteThreeDesc.Parse(r)
 }
 
-// WithRouteThreeHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithRouteThreeHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithRouteThreeHooks(h RouteThreeHooks) RouteThreeOption {
 	return runtime.HooksOf[RouteThreeHookFuncs](h, RouteThreeHooks.LoadRouteThree, RouteThreeHooks.ApplyRouteThree)
 }

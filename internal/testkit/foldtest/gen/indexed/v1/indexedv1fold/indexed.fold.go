@@ -43,8 +43,8 @@ type (
 	HostOption = runtime.TableOption
 	// HostHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedHostHooks, or use HostHookFuncs.
 	HostHooks interface {
-		LoadHost(context.Context, HostRows) error     // once, before the first apply: the rows on disk
-		ApplyHost(context.Context, []HostEvent) error // the events of each commit, in revision order, before it
+		LoadHost(context.Context, HostRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyHost(context.Context, []HostEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedHostHooks()
 	}
 	// HostHookFuncs implements HostHooks with two functions. Either may be nil.
@@ -81,8 +81,8 @@ type (
 	HostNoteOption = runtime.TableOption
 	// HostNoteHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedHostNoteHooks, or use HostNoteHookFuncs.
 	HostNoteHooks interface {
-		LoadHostNote(context.Context, HostNoteRows) error     // once, before the first apply: the rows on disk
-		ApplyHostNote(context.Context, []HostNoteEvent) error // the events of each commit, in revision order, before it
+		LoadHostNote(context.Context, HostNoteRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyHostNote(context.Context, []HostNoteEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedHostNoteHooks()
 	}
 	// HostNoteHookFuncs implements HostNoteHooks with two functions. Either may be nil.
@@ -119,8 +119,8 @@ type (
 	TaggedOption = runtime.TableOption
 	// TaggedHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedTaggedHooks, or use TaggedHookFuncs.
 	TaggedHooks interface {
-		LoadTagged(context.Context, TaggedRows) error     // once, before the first apply: the rows on disk
-		ApplyTagged(context.Context, []TaggedEvent) error // the events of each commit, in revision order, before it
+		LoadTagged(context.Context, TaggedRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyTagged(context.Context, []TaggedEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedTaggedHooks()
 	}
 	// TaggedHookFuncs implements TaggedHooks with two functions. Either may be nil.
@@ -161,8 +161,8 @@ type (
 	LeaseOption = runtime.TableOption
 	// LeaseHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedLeaseHooks, or use LeaseHookFuncs.
 	LeaseHooks interface {
-		LoadLease(context.Context, LeaseRows) error     // once, before the first apply: the rows on disk
-		ApplyLease(context.Context, []LeaseEvent) error // the events of each commit, in revision order, before it
+		LoadLease(context.Context, LeaseRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyLease(context.Context, []LeaseEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedLeaseHooks()
 	}
 	// LeaseHookFuncs implements LeaseHooks with two functions. Either may be nil.
@@ -199,8 +199,8 @@ type (
 	ModeOption = runtime.TableOption
 	// ModeHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedModeHooks, or use ModeHookFuncs.
 	ModeHooks interface {
-		LoadMode(context.Context, ModeRows) error     // once, before the first apply: the rows on disk
-		ApplyMode(context.Context, []ModeEvent) error // the events of each commit, in revision order, before it
+		LoadMode(context.Context, ModeRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyMode(context.Context, []ModeEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedModeHooks()
 	}
 	// ModeHookFuncs implements ModeHooks with two functions. Either may be nil.
@@ -237,8 +237,8 @@ type (
 	PlainOption = runtime.TableOption
 	// PlainHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedPlainHooks, or use PlainHookFuncs.
 	PlainHooks interface {
-		LoadPlain(context.Context, PlainRows) error     // once, before the first apply: the rows on disk
-		ApplyPlain(context.Context, []PlainEvent) error // the events of each commit, in revision order, before it
+		LoadPlain(context.Context, PlainRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyPlain(context.Context, []PlainEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedPlainHooks()
 	}
 	// PlainHookFuncs implements PlainHooks with two functions. Either may be nil.
@@ -275,8 +275,8 @@ type (
 	DocOption = runtime.TableOption
 	// DocHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedDocHooks, or use DocHookFuncs.
 	DocHooks interface {
-		LoadDoc(context.Context, DocRows) error     // once, before the first apply: the rows on disk
-		ApplyDoc(context.Context, []DocEvent) error // the events of each commit, in revision order, before it
+		LoadDoc(context.Context, DocRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyDoc(context.Context, []DocEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedDocHooks()
 	}
 	// DocHookFuncs implements DocHooks with two functions. Either may be nil.
@@ -313,8 +313,8 @@ type (
 	BlobOption = runtime.TableOption
 	// BlobHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedBlobHooks, or use BlobHookFuncs.
 	BlobHooks interface {
-		LoadBlob(context.Context, BlobRows) error     // once, before the first apply: the rows on disk
-		ApplyBlob(context.Context, []BlobEvent) error // the events of each commit, in revision order, before it
+		LoadBlob(context.Context, BlobRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyBlob(context.Context, []BlobEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedBlobHooks()
 	}
 	// BlobHookFuncs implements BlobHooks with two functions. Either may be nil.
@@ -599,7 +599,7 @@ func NewHostWriter(b runtime.Bucket, opts ...runtime.WriterOption) HostWriter {
 // ParseHost parses one entry of the bucket. It needs no fold.
 func ParseHost(r runtime.RawEntry) (HostEvent, *runtime.Rejection) { return HostDesc.Parse(r) }
 
-// WithHostHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithHostHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithHostHooks(h HostHooks) HostOption {
 	return runtime.HooksOf[HostHookFuncs](h, HostHooks.LoadHost, HostHooks.ApplyHost)
 }
@@ -781,7 +781,7 @@ func ParseHostNote(r runtime.RawEntry) (HostNoteEvent, *runtime.Rejection) {
 	return HostNoteDesc.Parse(r)
 }
 
-// WithHostNoteHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithHostNoteHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithHostNoteHooks(h HostNoteHooks) HostNoteOption {
 	return runtime.HooksOf[HostNoteHookFuncs](h, HostNoteHooks.LoadHostNote, HostNoteHooks.ApplyHostNote)
 }
@@ -977,7 +977,7 @@ func NewTaggedWriter(b runtime.Bucket, opts ...runtime.WriterOption) TaggedWrite
 // ParseTagged parses one entry of the bucket. It needs no fold.
 func ParseTagged(r runtime.RawEntry) (TaggedEvent, *runtime.Rejection) { return TaggedDesc.Parse(r) }
 
-// WithTaggedHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithTaggedHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithTaggedHooks(h TaggedHooks) TaggedOption {
 	return runtime.HooksOf[TaggedHookFuncs](h, TaggedHooks.LoadTagged, TaggedHooks.ApplyTagged)
 }
@@ -1205,7 +1205,7 @@ func NewLeaseWriter(b runtime.Bucket, opts ...runtime.WriterOption) LeaseWriter 
 // ParseLease parses one entry of the bucket. It needs no fold.
 func ParseLease(r runtime.RawEntry) (LeaseEvent, *runtime.Rejection) { return LeaseDesc.Parse(r) }
 
-// WithLeaseHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithLeaseHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithLeaseHooks(h LeaseHooks) LeaseOption {
 	return runtime.HooksOf[LeaseHookFuncs](h, LeaseHooks.LoadLease, LeaseHooks.ApplyLease)
 }
@@ -1380,7 +1380,7 @@ func NewModeWriter(b runtime.Bucket, opts ...runtime.WriterOption) ModeWriter {
 // ParseMode parses one entry of the bucket. It needs no fold.
 func ParseMode(r runtime.RawEntry) (ModeEvent, *runtime.Rejection) { return ModeDesc.Parse(r) }
 
-// WithModeHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithModeHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithModeHooks(h ModeHooks) ModeOption {
 	return runtime.HooksOf[ModeHookFuncs](h, ModeHooks.LoadMode, ModeHooks.ApplyMode)
 }
@@ -1536,7 +1536,7 @@ func NewPlainWriter(b runtime.Bucket, opts ...runtime.WriterOption) PlainWriter 
 // ParsePlain parses one entry of the bucket. It needs no fold.
 func ParsePlain(r runtime.RawEntry) (PlainEvent, *runtime.Rejection) { return PlainDesc.Parse(r) }
 
-// WithPlainHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithPlainHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithPlainHooks(h PlainHooks) PlainOption {
 	return runtime.HooksOf[PlainHookFuncs](h, PlainHooks.LoadPlain, PlainHooks.ApplyPlain)
 }
@@ -1728,7 +1728,7 @@ func NewDocWriter(b runtime.Bucket, opts ...runtime.WriterOption) DocWriter {
 // ParseDoc parses one entry of the bucket. It needs no fold.
 func ParseDoc(r runtime.RawEntry) (DocEvent, *runtime.Rejection) { return DocDesc.Parse(r) }
 
-// WithDocHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithDocHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithDocHooks(h DocHooks) DocOption {
 	return runtime.HooksOf[DocHookFuncs](h, DocHooks.LoadDoc, DocHooks.ApplyDoc)
 }
@@ -1892,7 +1892,7 @@ func NewBlobWriter(b runtime.Bucket, opts ...runtime.WriterOption) BlobWriter {
 // ParseBlob parses one entry of the bucket. It needs no fold.
 func ParseBlob(r runtime.RawEntry) (BlobEvent, *runtime.Rejection) { return BlobDesc.Parse(r) }
 
-// WithBlobHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithBlobHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithBlobHooks(h BlobHooks) BlobOption {
 	return runtime.HooksOf[BlobHookFuncs](h, BlobHooks.LoadBlob, BlobHooks.ApplyBlob)
 }

@@ -43,8 +43,8 @@ type (
 	TextsOption = runtime.TableOption
 	// TextsHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedTextsHooks, or use TextsHookFuncs.
 	TextsHooks interface {
-		LoadTexts(context.Context, TextsRows) error     // once, before the first apply: the rows on disk
-		ApplyTexts(context.Context, []TextsEvent) error // the events of each commit, in revision order, before it
+		LoadTexts(context.Context, TextsRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyTexts(context.Context, []TextsEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedTextsHooks()
 	}
 	// TextsHookFuncs implements TextsHooks with two functions. Either may be nil.
@@ -81,8 +81,8 @@ type (
 	FilledTextsOption = runtime.TableOption
 	// FilledTextsHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedFilledTextsHooks, or use FilledTextsHookFuncs.
 	FilledTextsHooks interface {
-		LoadFilledTexts(context.Context, FilledTextsRows) error     // once, before the first apply: the rows on disk
-		ApplyFilledTexts(context.Context, []FilledTextsEvent) error // the events of each commit, in revision order, before it
+		LoadFilledTexts(context.Context, FilledTextsRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyFilledTexts(context.Context, []FilledTextsEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedFilledTextsHooks()
 	}
 	// FilledTextsHookFuncs implements FilledTextsHooks with two functions. Either may be nil.
@@ -119,8 +119,8 @@ type (
 	FilledHexOption = runtime.TableOption
 	// FilledHexHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedFilledHexHooks, or use FilledHexHookFuncs.
 	FilledHexHooks interface {
-		LoadFilledHex(context.Context, FilledHexRows) error     // once, before the first apply: the rows on disk
-		ApplyFilledHex(context.Context, []FilledHexEvent) error // the events of each commit, in revision order, before it
+		LoadFilledHex(context.Context, FilledHexRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyFilledHex(context.Context, []FilledHexEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedFilledHexHooks()
 	}
 	// FilledHexHookFuncs implements FilledHexHooks with two functions. Either may be nil.
@@ -166,8 +166,8 @@ type (
 	NumbersOption = runtime.TableOption
 	// NumbersHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedNumbersHooks, or use NumbersHookFuncs.
 	NumbersHooks interface {
-		LoadNumbers(context.Context, NumbersRows) error     // once, before the first apply: the rows on disk
-		ApplyNumbers(context.Context, []NumbersEvent) error // the events of each commit, in revision order, before it
+		LoadNumbers(context.Context, NumbersRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyNumbers(context.Context, []NumbersEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedNumbersHooks()
 	}
 	// NumbersHookFuncs implements NumbersHooks with two functions. Either may be nil.
@@ -363,7 +363,7 @@ func NewTextsWriter(b runtime.Bucket, opts ...runtime.WriterOption) TextsWriter 
 // ParseTexts parses one entry of the bucket. It needs no fold.
 func ParseTexts(r runtime.RawEntry) (TextsEvent, *runtime.Rejection) { return TextsDesc.Parse(r) }
 
-// WithTextsHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithTextsHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithTextsHooks(h TextsHooks) TextsOption {
 	return runtime.HooksOf[TextsHookFuncs](h, TextsHooks.LoadTexts, TextsHooks.ApplyTexts)
 }
@@ -567,7 +567,7 @@ func ParseFilledTexts(r runtime.RawEntry) (FilledTextsEvent, *runtime.Rejection)
 	return FilledTextsDesc.Parse(r)
 }
 
-// WithFilledTextsHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithFilledTextsHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithFilledTextsHooks(h FilledTextsHooks) FilledTextsOption {
 	return runtime.HooksOf[FilledTextsHookFuncs](h, FilledTextsHooks.LoadFilledTexts, FilledTextsHooks.ApplyFilledTexts)
 }
@@ -731,7 +731,7 @@ func ParseFilledHex(r runtime.RawEntry) (FilledHexEvent, *runtime.Rejection) {
 	return FilledHexDesc.Parse(r)
 }
 
-// WithFilledHexHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithFilledHexHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithFilledHexHooks(h FilledHexHooks) FilledHexOption {
 	return runtime.HooksOf[FilledHexHookFuncs](h, FilledHexHooks.LoadFilledHex, FilledHexHooks.ApplyFilledHex)
 }
@@ -931,7 +931,7 @@ func NewNumbersWriter(b runtime.Bucket, opts ...runtime.WriterOption) NumbersWri
 // ParseNumbers parses one entry of the bucket. It needs no fold.
 func ParseNumbers(r runtime.RawEntry) (NumbersEvent, *runtime.Rejection) { return NumbersDesc.Parse(r) }
 
-// WithNumbersHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithNumbersHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithNumbersHooks(h NumbersHooks) NumbersOption {
 	return runtime.HooksOf[NumbersHookFuncs](h, NumbersHooks.LoadNumbers, NumbersHooks.ApplyNumbers)
 }

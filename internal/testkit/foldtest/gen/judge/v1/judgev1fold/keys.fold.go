@@ -47,8 +47,8 @@ type (
 	TimesOption = runtime.TableOption
 	// TimesHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedTimesHooks, or use TimesHookFuncs.
 	TimesHooks interface {
-		LoadTimes(context.Context, TimesRows) error     // once, before the first apply: the rows on disk
-		ApplyTimes(context.Context, []TimesEvent) error // the events of each commit, in revision order, before it
+		LoadTimes(context.Context, TimesRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyTimes(context.Context, []TimesEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedTimesHooks()
 	}
 	// TimesHookFuncs implements TimesHooks with two functions. Either may be nil.
@@ -85,8 +85,8 @@ type (
 	UuidsOption = runtime.TableOption
 	// UuidsHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedUuidsHooks, or use UuidsHookFuncs.
 	UuidsHooks interface {
-		LoadUuids(context.Context, UuidsRows) error     // once, before the first apply: the rows on disk
-		ApplyUuids(context.Context, []UuidsEvent) error // the events of each commit, in revision order, before it
+		LoadUuids(context.Context, UuidsRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyUuids(context.Context, []UuidsEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedUuidsHooks()
 	}
 	// UuidsHookFuncs implements UuidsHooks with two functions. Either may be nil.
@@ -130,8 +130,8 @@ type (
 	PlainOption = runtime.TableOption
 	// PlainHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedPlainHooks, or use PlainHookFuncs.
 	PlainHooks interface {
-		LoadPlain(context.Context, PlainRows) error     // once, before the first apply: the rows on disk
-		ApplyPlain(context.Context, []PlainEvent) error // the events of each commit, in revision order, before it
+		LoadPlain(context.Context, PlainRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyPlain(context.Context, []PlainEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedPlainHooks()
 	}
 	// PlainHookFuncs implements PlainHooks with two functions. Either may be nil.
@@ -174,8 +174,8 @@ type (
 	FilledKeysOption = runtime.TableOption
 	// FilledKeysHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedFilledKeysHooks, or use FilledKeysHookFuncs.
 	FilledKeysHooks interface {
-		LoadFilledKeys(context.Context, FilledKeysRows) error     // once, before the first apply: the rows on disk
-		ApplyFilledKeys(context.Context, []FilledKeysEvent) error // the events of each commit, in revision order, before it
+		LoadFilledKeys(context.Context, FilledKeysRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyFilledKeys(context.Context, []FilledKeysEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedFilledKeysHooks()
 	}
 	// FilledKeysHookFuncs implements FilledKeysHooks with two functions. Either may be nil.
@@ -216,8 +216,8 @@ type (
 	LeasesOption = runtime.TableOption
 	// LeasesHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedLeasesHooks, or use LeasesHookFuncs.
 	LeasesHooks interface {
-		LoadLeases(context.Context, LeasesRows) error     // once, before the first apply: the rows on disk
-		ApplyLeases(context.Context, []LeasesEvent) error // the events of each commit, in revision order, before it
+		LoadLeases(context.Context, LeasesRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyLeases(context.Context, []LeasesEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedLeasesHooks()
 	}
 	// LeasesHookFuncs implements LeasesHooks with two functions. Either may be nil.
@@ -254,8 +254,8 @@ type (
 	FilledLeasesOption = runtime.TableOption
 	// FilledLeasesHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedFilledLeasesHooks, or use FilledLeasesHookFuncs.
 	FilledLeasesHooks interface {
-		LoadFilledLeases(context.Context, FilledLeasesRows) error     // once, before the first apply: the rows on disk
-		ApplyFilledLeases(context.Context, []FilledLeasesEvent) error // the events of each commit, in revision order, before it
+		LoadFilledLeases(context.Context, FilledLeasesRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyFilledLeases(context.Context, []FilledLeasesEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedFilledLeasesHooks()
 	}
 	// FilledLeasesHookFuncs implements FilledLeasesHooks with two functions. Either may be nil.
@@ -292,8 +292,8 @@ type (
 	KeyOnlyOption = runtime.TableOption
 	// KeyOnlyHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedKeyOnlyHooks, or use KeyOnlyHookFuncs.
 	KeyOnlyHooks interface {
-		LoadKeyOnly(context.Context, KeyOnlyRows) error     // once, before the first apply: the rows on disk
-		ApplyKeyOnly(context.Context, []KeyOnlyEvent) error // the events of each commit, in revision order, before it
+		LoadKeyOnly(context.Context, KeyOnlyRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyKeyOnly(context.Context, []KeyOnlyEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedKeyOnlyHooks()
 	}
 	// KeyOnlyHookFuncs implements KeyOnlyHooks with two functions. Either may be nil.
@@ -491,7 +491,7 @@ func NewTimesWriter(b runtime.Bucket, opts ...runtime.WriterOption) TimesWriter 
 // ParseTimes parses one entry of the bucket. It needs no fold.
 func ParseTimes(r runtime.RawEntry) (TimesEvent, *runtime.Rejection) { return TimesDesc.Parse(r) }
 
-// WithTimesHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithTimesHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithTimesHooks(h TimesHooks) TimesOption {
 	return runtime.HooksOf[TimesHookFuncs](h, TimesHooks.LoadTimes, TimesHooks.ApplyTimes)
 }
@@ -655,7 +655,7 @@ func NewUuidsWriter(b runtime.Bucket, opts ...runtime.WriterOption) UuidsWriter 
 // ParseUuids parses one entry of the bucket. It needs no fold.
 func ParseUuids(r runtime.RawEntry) (UuidsEvent, *runtime.Rejection) { return UuidsDesc.Parse(r) }
 
-// WithUuidsHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithUuidsHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithUuidsHooks(h UuidsHooks) UuidsOption {
 	return runtime.HooksOf[UuidsHookFuncs](h, UuidsHooks.LoadUuids, UuidsHooks.ApplyUuids)
 }
@@ -837,7 +837,7 @@ func NewPlainWriter(b runtime.Bucket, opts ...runtime.WriterOption) PlainWriter 
 // ParsePlain parses one entry of the bucket. It needs no fold.
 func ParsePlain(r runtime.RawEntry) (PlainEvent, *runtime.Rejection) { return PlainDesc.Parse(r) }
 
-// WithPlainHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithPlainHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithPlainHooks(h PlainHooks) PlainOption {
 	return runtime.HooksOf[PlainHookFuncs](h, PlainHooks.LoadPlain, PlainHooks.ApplyPlain)
 }
@@ -1034,7 +1034,7 @@ func ParseFilledKeys(r runtime.RawEntry) (FilledKeysEvent, *runtime.Rejection) {
 	return FilledKeysDesc.Parse(r)
 }
 
-// WithFilledKeysHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithFilledKeysHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithFilledKeysHooks(h FilledKeysHooks) FilledKeysOption {
 	return runtime.HooksOf[FilledKeysHookFuncs](h, FilledKeysHooks.LoadFilledKeys, FilledKeysHooks.ApplyFilledKeys)
 }
@@ -1206,7 +1206,7 @@ func NewLeasesWriter(b runtime.Bucket, opts ...runtime.WriterOption) LeasesWrite
 // ParseLeases parses one entry of the bucket. It needs no fold.
 func ParseLeases(r runtime.RawEntry) (LeasesEvent, *runtime.Rejection) { return LeasesDesc.Parse(r) }
 
-// WithLeasesHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithLeasesHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithLeasesHooks(h LeasesHooks) LeasesOption {
 	return runtime.HooksOf[LeasesHookFuncs](h, LeasesHooks.LoadLeases, LeasesHooks.ApplyLeases)
 }
@@ -1370,7 +1370,7 @@ func ParseFilledLeases(r runtime.RawEntry) (FilledLeasesEvent, *runtime.Rejectio
 	return FilledLeasesDesc.Parse(r)
 }
 
-// WithFilledLeasesHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithFilledLeasesHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithFilledLeasesHooks(h FilledLeasesHooks) FilledLeasesOption {
 	return runtime.HooksOf[FilledLeasesHookFuncs](h, FilledLeasesHooks.LoadFilledLeases, FilledLeasesHooks.ApplyFilledLeases)
 }
@@ -1538,7 +1538,7 @@ func NewKeyOnlyWriter(b runtime.Bucket, opts ...runtime.WriterOption) KeyOnlyWri
 // ParseKeyOnly parses one entry of the bucket. It needs no fold.
 func ParseKeyOnly(r runtime.RawEntry) (KeyOnlyEvent, *runtime.Rejection) { return KeyOnlyDesc.Parse(r) }
 
-// WithKeyOnlyHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithKeyOnlyHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithKeyOnlyHooks(h KeyOnlyHooks) KeyOnlyOption {
 	return runtime.HooksOf[KeyOnlyHookFuncs](h, KeyOnlyHooks.LoadKeyOnly, KeyOnlyHooks.ApplyKeyOnly)
 }

@@ -46,8 +46,8 @@ type (
 	LazyOption = runtime.TableOption
 	// LazyHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedLazyHooks, or use LazyHookFuncs.
 	LazyHooks interface {
-		LoadLazy(context.Context, LazyRows) error     // once, before the first apply: the rows on disk
-		ApplyLazy(context.Context, []LazyEvent) error // the events of each commit, in revision order, before it
+		LoadLazy(context.Context, LazyRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyLazy(context.Context, []LazyEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedLazyHooks()
 	}
 	// LazyHookFuncs implements LazyHooks with two functions. Either may be nil.
@@ -195,7 +195,7 @@ func NewLazyWriter(b runtime.Bucket, opts ...runtime.WriterOption) LazyWriter {
 // ParseLazy parses one entry of the bucket. It needs no fold.
 func ParseLazy(r runtime.RawEntry) (LazyEvent, *runtime.Rejection) { return LazyDesc.Parse(r) }
 
-// WithLazyHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithLazyHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithLazyHooks(h LazyHooks) LazyOption {
 	return runtime.HooksOf[LazyHookFuncs](h, LazyHooks.LoadLazy, LazyHooks.ApplyLazy)
 }

@@ -48,8 +48,8 @@ type (
 	LegacyOption = runtime.TableOption
 	// LegacyHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedLegacyHooks, or use LegacyHookFuncs.
 	LegacyHooks interface {
-		LoadLegacy(context.Context, LegacyRows) error     // once, before the first apply: the rows on disk
-		ApplyLegacy(context.Context, []LegacyEvent) error // the events of each commit, in revision order, before it
+		LoadLegacy(context.Context, LegacyRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyLegacy(context.Context, []LegacyEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedLegacyHooks()
 	}
 	// LegacyHookFuncs implements LegacyHooks with two functions. Either may be nil.
@@ -89,8 +89,8 @@ type (
 	LegacyFilledOption = runtime.TableOption
 	// LegacyFilledHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedLegacyFilledHooks, or use LegacyFilledHookFuncs.
 	LegacyFilledHooks interface {
-		LoadLegacyFilled(context.Context, LegacyFilledRows) error     // once, before the first apply: the rows on disk
-		ApplyLegacyFilled(context.Context, []LegacyFilledEvent) error // the events of each commit, in revision order, before it
+		LoadLegacyFilled(context.Context, LegacyFilledRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyLegacyFilled(context.Context, []LegacyFilledEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedLegacyFilledHooks()
 	}
 	// LegacyFilledHookFuncs implements LegacyFilledHooks with two functions. Either may be nil.
@@ -260,7 +260,7 @@ func NewLegacyWriter(b runtime.Bucket, opts ...runtime.WriterOption) LegacyWrite
 // ParseLegacy parses one entry of the bucket. It needs no fold.
 func ParseLegacy(r runtime.RawEntry) (LegacyEvent, *runtime.Rejection) { return LegacyDesc.Parse(r) }
 
-// WithLegacyHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithLegacyHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithLegacyHooks(h LegacyHooks) LegacyOption {
 	return runtime.HooksOf[LegacyHookFuncs](h, LegacyHooks.LoadLegacy, LegacyHooks.ApplyLegacy)
 }
@@ -432,7 +432,7 @@ func ParseLegacyFilled(r runtime.RawEntry) (LegacyFilledEvent, *runtime.Rejectio
 	return LegacyFilledDesc.Parse(r)
 }
 
-// WithLegacyFilledHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithLegacyFilledHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithLegacyFilledHooks(h LegacyFilledHooks) LegacyFilledOption {
 	return runtime.HooksOf[LegacyFilledHookFuncs](h, LegacyFilledHooks.LoadLegacyFilled, LegacyFilledHooks.ApplyLegacyFilled)
 }

@@ -43,8 +43,8 @@ type (
 	ItemOption = runtime.TableOption
 	// ItemHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedItemHooks, or use ItemHookFuncs.
 	ItemHooks interface {
-		LoadItem(context.Context, ItemRows) error     // once, before the first apply: the rows on disk
-		ApplyItem(context.Context, []ItemEvent) error // the events of each commit, in revision order, before it
+		LoadItem(context.Context, ItemRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyItem(context.Context, []ItemEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedItemHooks()
 	}
 	// ItemHookFuncs implements ItemHooks with two functions. Either may be nil.
@@ -81,8 +81,8 @@ type (
 	TunnelOption = runtime.TableOption
 	// TunnelHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedTunnelHooks, or use TunnelHookFuncs.
 	TunnelHooks interface {
-		LoadTunnel(context.Context, TunnelRows) error     // once, before the first apply: the rows on disk
-		ApplyTunnel(context.Context, []TunnelEvent) error // the events of each commit, in revision order, before it
+		LoadTunnel(context.Context, TunnelRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyTunnel(context.Context, []TunnelEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedTunnelHooks()
 	}
 	// TunnelHookFuncs implements TunnelHooks with two functions. Either may be nil.
@@ -119,8 +119,8 @@ type (
 	OrderOption = runtime.TableOption
 	// OrderHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedOrderHooks, or use OrderHookFuncs.
 	OrderHooks interface {
-		LoadOrder(context.Context, OrderRows) error     // once, before the first apply: the rows on disk
-		ApplyOrder(context.Context, []OrderEvent) error // the events of each commit, in revision order, before it
+		LoadOrder(context.Context, OrderRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyOrder(context.Context, []OrderEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedOrderHooks()
 	}
 	// OrderHookFuncs implements OrderHooks with two functions. Either may be nil.
@@ -313,7 +313,7 @@ func NewItemWriter(b runtime.Bucket, opts ...runtime.WriterOption) ItemWriter {
 // ParseItem parses one entry of the bucket. It needs no fold.
 func ParseItem(r runtime.RawEntry) (ItemEvent, *runtime.Rejection) { return ItemDesc.Parse(r) }
 
-// WithItemHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithItemHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithItemHooks(h ItemHooks) ItemOption {
 	return runtime.HooksOf[ItemHookFuncs](h, ItemHooks.LoadItem, ItemHooks.ApplyItem)
 }
@@ -474,7 +474,7 @@ func NewTunnelWriter(b runtime.Bucket, opts ...runtime.WriterOption) TunnelWrite
 // ParseTunnel parses one entry of the bucket. It needs no fold.
 func ParseTunnel(r runtime.RawEntry) (TunnelEvent, *runtime.Rejection) { return TunnelDesc.Parse(r) }
 
-// WithTunnelHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithTunnelHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithTunnelHooks(h TunnelHooks) TunnelOption {
 	return runtime.HooksOf[TunnelHookFuncs](h, TunnelHooks.LoadTunnel, TunnelHooks.ApplyTunnel)
 }
@@ -633,7 +633,7 @@ func NewOrderWriter(b runtime.Bucket, opts ...runtime.WriterOption) OrderWriter 
 // ParseOrder parses one entry of the bucket. It needs no fold.
 func ParseOrder(r runtime.RawEntry) (OrderEvent, *runtime.Rejection) { return OrderDesc.Parse(r) }
 
-// WithOrderHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithOrderHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithOrderHooks(h OrderHooks) OrderOption {
 	return runtime.HooksOf[OrderHookFuncs](h, OrderHooks.LoadOrder, OrderHooks.ApplyOrder)
 }

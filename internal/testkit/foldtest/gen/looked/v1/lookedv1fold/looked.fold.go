@@ -46,8 +46,8 @@ type (
 	ServiceOption = runtime.TableOption
 	// ServiceHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedServiceHooks, or use ServiceHookFuncs.
 	ServiceHooks interface {
-		LoadService(context.Context, ServiceRows) error     // once, before the first apply: the rows on disk
-		ApplyService(context.Context, []ServiceEvent) error // the events of each commit, in revision order, before it
+		LoadService(context.Context, ServiceRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyService(context.Context, []ServiceEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedServiceHooks()
 	}
 	// ServiceHookFuncs implements ServiceHooks with two functions. Either may be nil.
@@ -87,8 +87,8 @@ type (
 	RemarkOption = runtime.TableOption
 	// RemarkHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRemarkHooks, or use RemarkHookFuncs.
 	RemarkHooks interface {
-		LoadRemark(context.Context, RemarkRows) error     // once, before the first apply: the rows on disk
-		ApplyRemark(context.Context, []RemarkEvent) error // the events of each commit, in revision order, before it
+		LoadRemark(context.Context, RemarkRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyRemark(context.Context, []RemarkEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedRemarkHooks()
 	}
 	// RemarkHookFuncs implements RemarkHooks with two functions. Either may be nil.
@@ -444,7 +444,7 @@ func NewServiceWriter(b runtime.Bucket, opts ...runtime.WriterOption) ServiceWri
 // ParseService parses one entry of the bucket. It needs no fold.
 func ParseService(r runtime.RawEntry) (ServiceEvent, *runtime.Rejection) { return ServiceDesc.Parse(r) }
 
-// WithServiceHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithServiceHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithServiceHooks(h ServiceHooks) ServiceOption {
 	return runtime.HooksOf[ServiceHookFuncs](h, ServiceHooks.LoadService, ServiceHooks.ApplyService)
 }
@@ -605,7 +605,7 @@ func NewRemarkWriter(b runtime.Bucket, opts ...runtime.WriterOption) RemarkWrite
 // ParseRemark parses one entry of the bucket. It needs no fold.
 func ParseRemark(r runtime.RawEntry) (RemarkEvent, *runtime.Rejection) { return RemarkDesc.Parse(r) }
 
-// WithRemarkHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithRemarkHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithRemarkHooks(h RemarkHooks) RemarkOption {
 	return runtime.HooksOf[RemarkHookFuncs](h, RemarkHooks.LoadRemark, RemarkHooks.ApplyRemark)
 }

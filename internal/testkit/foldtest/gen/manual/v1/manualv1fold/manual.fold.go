@@ -43,8 +43,8 @@ type (
 	SiteOption = runtime.TableOption
 	// SiteHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedSiteHooks, or use SiteHookFuncs.
 	SiteHooks interface {
-		LoadSite(context.Context, SiteRows) error     // once, before the first apply: the rows on disk
-		ApplySite(context.Context, []SiteEvent) error // the events of each commit, in revision order, before it
+		LoadSite(context.Context, SiteRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplySite(context.Context, []SiteEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedSiteHooks()
 	}
 	// SiteHookFuncs implements SiteHooks with two functions. Either may be nil.
@@ -83,8 +83,8 @@ type (
 	ListenerOption = runtime.TableOption
 	// ListenerHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedListenerHooks, or use ListenerHookFuncs.
 	ListenerHooks interface {
-		LoadListener(context.Context, ListenerRows) error     // once, before the first apply: the rows on disk
-		ApplyListener(context.Context, []ListenerEvent) error // the events of each commit, in revision order, before it
+		LoadListener(context.Context, ListenerRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyListener(context.Context, []ListenerEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedListenerHooks()
 	}
 	// ListenerHookFuncs implements ListenerHooks with two functions. Either may be nil.
@@ -120,8 +120,8 @@ type (
 	FileOption = runtime.TableOption
 	// FileHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedFileHooks, or use FileHookFuncs.
 	FileHooks interface {
-		LoadFile(context.Context, FileRows) error     // once, before the first apply: the rows on disk
-		ApplyFile(context.Context, []FileEvent) error // the events of each commit, in revision order, before it
+		LoadFile(context.Context, FileRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyFile(context.Context, []FileEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedFileHooks()
 	}
 	// FileHookFuncs implements FileHooks with two functions. Either may be nil.
@@ -157,8 +157,8 @@ type (
 	QuotaOption = runtime.TableOption
 	// QuotaHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedQuotaHooks, or use QuotaHookFuncs.
 	QuotaHooks interface {
-		LoadQuota(context.Context, QuotaRows) error     // once, before the first apply: the rows on disk
-		ApplyQuota(context.Context, []QuotaEvent) error // the events of each commit, in revision order, before it
+		LoadQuota(context.Context, QuotaRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyQuota(context.Context, []QuotaEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedQuotaHooks()
 	}
 	// QuotaHookFuncs implements QuotaHooks with two functions. Either may be nil.
@@ -194,8 +194,8 @@ type (
 	BanOption = runtime.TableOption
 	// BanHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedBanHooks, or use BanHookFuncs.
 	BanHooks interface {
-		LoadBan(context.Context, BanRows) error     // once, before the first apply: the rows on disk
-		ApplyBan(context.Context, []BanEvent) error // the events of each commit, in revision order, before it
+		LoadBan(context.Context, BanRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyBan(context.Context, []BanEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedBanHooks()
 	}
 	// BanHookFuncs implements BanHooks with two functions. Either may be nil.
@@ -400,7 +400,7 @@ func NewSiteWriter(b runtime.Bucket, opts ...runtime.WriterOption) SiteWriter {
 // ParseSite parses one entry of the bucket. It needs no fold.
 func ParseSite(r runtime.RawEntry) (SiteEvent, *runtime.Rejection) { return SiteDesc.Parse(r) }
 
-// WithSiteHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithSiteHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithSiteHooks(h SiteHooks) SiteOption {
 	return runtime.HooksOf[SiteHookFuncs](h, SiteHooks.LoadSite, SiteHooks.ApplySite)
 }
@@ -566,7 +566,7 @@ func ParseListener(r runtime.RawEntry) (ListenerEvent, *runtime.Rejection) {
 	return ListenerDesc.Parse(r)
 }
 
-// WithListenerHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithListenerHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithListenerHooks(h ListenerHooks) ListenerOption {
 	return runtime.HooksOf[ListenerHookFuncs](h, ListenerHooks.LoadListener, ListenerHooks.ApplyListener)
 }
@@ -728,7 +728,7 @@ func NewFileWriter(b runtime.Bucket, opts ...runtime.WriterOption) FileWriter {
 // ParseFile parses one entry of the bucket. It needs no fold.
 func ParseFile(r runtime.RawEntry) (FileEvent, *runtime.Rejection) { return FileDesc.Parse(r) }
 
-// WithFileHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithFileHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithFileHooks(h FileHooks) FileOption {
 	return runtime.HooksOf[FileHookFuncs](h, FileHooks.LoadFile, FileHooks.ApplyFile)
 }
@@ -881,7 +881,7 @@ func NewQuotaWriter(b runtime.Bucket, opts ...runtime.WriterOption) QuotaWriter 
 // ParseQuota parses one entry of the bucket. It needs no fold.
 func ParseQuota(r runtime.RawEntry) (QuotaEvent, *runtime.Rejection) { return QuotaDesc.Parse(r) }
 
-// WithQuotaHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithQuotaHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithQuotaHooks(h QuotaHooks) QuotaOption {
 	return runtime.HooksOf[QuotaHookFuncs](h, QuotaHooks.LoadQuota, QuotaHooks.ApplyQuota)
 }
@@ -1037,7 +1037,7 @@ func NewBanWriter(b runtime.Bucket, opts ...runtime.WriterOption) BanWriter {
 // ParseBan parses one entry of the bucket. It needs no fold.
 func ParseBan(r runtime.RawEntry) (BanEvent, *runtime.Rejection) { return BanDesc.Parse(r) }
 
-// WithBanHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithBanHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithBanHooks(h BanHooks) BanOption {
 	return runtime.HooksOf[BanHookFuncs](h, BanHooks.LoadBan, BanHooks.ApplyBan)
 }

@@ -43,8 +43,8 @@ type (
 	SiteOption = runtime.TableOption
 	// SiteHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedSiteHooks, or use SiteHookFuncs.
 	SiteHooks interface {
-		LoadSite(context.Context, SiteRows) error     // once, before the first apply: the rows on disk
-		ApplySite(context.Context, []SiteEvent) error // the events of each commit, in revision order, before it
+		LoadSite(context.Context, SiteRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplySite(context.Context, []SiteEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedSiteHooks()
 	}
 	// SiteHookFuncs implements SiteHooks with two functions. Either may be nil.
@@ -84,8 +84,8 @@ type (
 	PortOption = runtime.TableOption
 	// PortHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedPortHooks, or use PortHookFuncs.
 	PortHooks interface {
-		LoadPort(context.Context, PortRows) error     // once, before the first apply: the rows on disk
-		ApplyPort(context.Context, []PortEvent) error // the events of each commit, in revision order, before it
+		LoadPort(context.Context, PortRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyPort(context.Context, []PortEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedPortHooks()
 	}
 	// PortHookFuncs implements PortHooks with two functions. Either may be nil.
@@ -243,7 +243,7 @@ func NewSiteWriter(b runtime.Bucket, opts ...runtime.WriterOption) SiteWriter {
 // ParseSite parses one entry of the bucket. It needs no fold.
 func ParseSite(r runtime.RawEntry) (SiteEvent, *runtime.Rejection) { return SiteDesc.Parse(r) }
 
-// WithSiteHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithSiteHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithSiteHooks(h SiteHooks) SiteOption {
 	return runtime.HooksOf[SiteHookFuncs](h, SiteHooks.LoadSite, SiteHooks.ApplySite)
 }
@@ -422,7 +422,7 @@ func NewPortWriter(b runtime.Bucket, opts ...runtime.WriterOption) PortWriter {
 // ParsePort parses one entry of the bucket. It needs no fold.
 func ParsePort(r runtime.RawEntry) (PortEvent, *runtime.Rejection) { return PortDesc.Parse(r) }
 
-// WithPortHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithPortHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithPortHooks(h PortHooks) PortOption {
 	return runtime.HooksOf[PortHookFuncs](h, PortHooks.LoadPort, PortHooks.ApplyPort)
 }

@@ -42,8 +42,8 @@ type (
 	ClientOption = runtime.TableOption
 	// ClientHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedClientHooks, or use ClientHookFuncs.
 	ClientHooks interface {
-		LoadClient(context.Context, ClientRows) error     // once, before the first apply: the rows on disk
-		ApplyClient(context.Context, []ClientEvent) error // the events of each commit, in revision order, before it
+		LoadClient(context.Context, ClientRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyClient(context.Context, []ClientEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedClientHooks()
 	}
 	// ClientHookFuncs implements ClientHooks with two functions. Either may be nil.
@@ -79,8 +79,8 @@ type (
 	RuleOption = runtime.TableOption
 	// RuleHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRuleHooks, or use RuleHookFuncs.
 	RuleHooks interface {
-		LoadRule(context.Context, RuleRows) error     // once, before the first apply: the rows on disk
-		ApplyRule(context.Context, []RuleEvent) error // the events of each commit, in revision order, before it
+		LoadRule(context.Context, RuleRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyRule(context.Context, []RuleEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedRuleHooks()
 	}
 	// RuleHookFuncs implements RuleHooks with two functions. Either may be nil.
@@ -283,7 +283,7 @@ func NewClientWriter(b runtime.Bucket, opts ...runtime.WriterOption) ClientWrite
 // ParseClient parses one entry of the bucket. It needs no fold.
 func ParseClient(r runtime.RawEntry) (ClientEvent, *runtime.Rejection) { return ClientDesc.Parse(r) }
 
-// WithClientHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithClientHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithClientHooks(h ClientHooks) ClientOption {
 	return runtime.HooksOf[ClientHookFuncs](h, ClientHooks.LoadClient, ClientHooks.ApplyClient)
 }
@@ -480,7 +480,7 @@ func NewRuleWriter(b runtime.Bucket, opts ...runtime.WriterOption) RuleWriter {
 // ParseRule parses one entry of the bucket. It needs no fold.
 func ParseRule(r runtime.RawEntry) (RuleEvent, *runtime.Rejection) { return RuleDesc.Parse(r) }
 
-// WithRuleHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithRuleHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithRuleHooks(h RuleHooks) RuleOption {
 	return runtime.HooksOf[RuleHookFuncs](h, RuleHooks.LoadRule, RuleHooks.ApplyRule)
 }

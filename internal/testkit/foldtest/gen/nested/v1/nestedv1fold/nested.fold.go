@@ -42,8 +42,8 @@ type (
 	GatewayOption = runtime.TableOption
 	// GatewayHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedGatewayHooks, or use GatewayHookFuncs.
 	GatewayHooks interface {
-		LoadGateway(context.Context, GatewayRows) error     // once, before the first apply: the rows on disk
-		ApplyGateway(context.Context, []GatewayEvent) error // the events of each commit, in revision order, before it
+		LoadGateway(context.Context, GatewayRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyGateway(context.Context, []GatewayEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedGatewayHooks()
 	}
 	// GatewayHookFuncs implements GatewayHooks with two functions. Either may be nil.
@@ -455,7 +455,7 @@ func NewGatewayWriter(b runtime.Bucket, opts ...runtime.WriterOption) GatewayWri
 // ParseGateway parses one entry of the bucket. It needs no fold.
 func ParseGateway(r runtime.RawEntry) (GatewayEvent, *runtime.Rejection) { return GatewayDesc.Parse(r) }
 
-// WithGatewayHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithGatewayHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithGatewayHooks(h GatewayHooks) GatewayOption {
 	return runtime.HooksOf[GatewayHookFuncs](h, GatewayHooks.LoadGateway, GatewayHooks.ApplyGateway)
 }

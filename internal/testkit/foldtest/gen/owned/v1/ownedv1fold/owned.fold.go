@@ -42,8 +42,8 @@ type (
 	TunnelOption = runtime.TableOption
 	// TunnelHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedTunnelHooks, or use TunnelHookFuncs.
 	TunnelHooks interface {
-		LoadTunnel(context.Context, TunnelRows) error     // once, before the first apply: the rows on disk
-		ApplyTunnel(context.Context, []TunnelEvent) error // the events of each commit, in revision order, before it
+		LoadTunnel(context.Context, TunnelRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyTunnel(context.Context, []TunnelEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedTunnelHooks()
 	}
 	// TunnelHookFuncs implements TunnelHooks with two functions. Either may be nil.
@@ -79,8 +79,8 @@ type (
 	NoteOption = runtime.TableOption
 	// NoteHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedNoteHooks, or use NoteHookFuncs.
 	NoteHooks interface {
-		LoadNote(context.Context, NoteRows) error     // once, before the first apply: the rows on disk
-		ApplyNote(context.Context, []NoteEvent) error // the events of each commit, in revision order, before it
+		LoadNote(context.Context, NoteRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyNote(context.Context, []NoteEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedNoteHooks()
 	}
 	// NoteHookFuncs implements NoteHooks with two functions. Either may be nil.
@@ -116,8 +116,8 @@ type (
 	PolicyOption = runtime.TableOption
 	// PolicyHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedPolicyHooks, or use PolicyHookFuncs.
 	PolicyHooks interface {
-		LoadPolicy(context.Context, PolicyRows) error     // once, before the first apply: the rows on disk
-		ApplyPolicy(context.Context, []PolicyEvent) error // the events of each commit, in revision order, before it
+		LoadPolicy(context.Context, PolicyRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyPolicy(context.Context, []PolicyEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedPolicyHooks()
 	}
 	// PolicyHookFuncs implements PolicyHooks with two functions. Either may be nil.
@@ -269,7 +269,7 @@ func NewTunnelWriter(b runtime.Bucket, opts ...runtime.WriterOption) TunnelWrite
 // ParseTunnel parses one entry of the bucket. It needs no fold.
 func ParseTunnel(r runtime.RawEntry) (TunnelEvent, *runtime.Rejection) { return TunnelDesc.Parse(r) }
 
-// WithTunnelHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithTunnelHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithTunnelHooks(h TunnelHooks) TunnelOption {
 	return runtime.HooksOf[TunnelHookFuncs](h, TunnelHooks.LoadTunnel, TunnelHooks.ApplyTunnel)
 }
@@ -425,7 +425,7 @@ func NewNoteWriter(b runtime.Bucket, opts ...runtime.WriterOption) NoteWriter {
 // ParseNote parses one entry of the bucket. It needs no fold.
 func ParseNote(r runtime.RawEntry) (NoteEvent, *runtime.Rejection) { return NoteDesc.Parse(r) }
 
-// WithNoteHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithNoteHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithNoteHooks(h NoteHooks) NoteOption {
 	return runtime.HooksOf[NoteHookFuncs](h, NoteHooks.LoadNote, NoteHooks.ApplyNote)
 }
@@ -581,7 +581,7 @@ func NewPolicyWriter(b runtime.Bucket, opts ...runtime.WriterOption) PolicyWrite
 // ParsePolicy parses one entry of the bucket. It needs no fold.
 func ParsePolicy(r runtime.RawEntry) (PolicyEvent, *runtime.Rejection) { return PolicyDesc.Parse(r) }
 
-// WithPolicyHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithPolicyHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithPolicyHooks(h PolicyHooks) PolicyOption {
 	return runtime.HooksOf[PolicyHookFuncs](h, PolicyHooks.LoadPolicy, PolicyHooks.ApplyPolicy)
 }

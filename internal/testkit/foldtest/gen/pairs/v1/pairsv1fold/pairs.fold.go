@@ -43,8 +43,8 @@ type (
 	LeftOption = runtime.TableOption
 	// LeftHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedLeftHooks, or use LeftHookFuncs.
 	LeftHooks interface {
-		LoadLeft(context.Context, LeftRows) error     // once, before the first apply: the rows on disk
-		ApplyLeft(context.Context, []LeftEvent) error // the events of each commit, in revision order, before it
+		LoadLeft(context.Context, LeftRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyLeft(context.Context, []LeftEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedLeftHooks()
 	}
 	// LeftHookFuncs implements LeftHooks with two functions. Either may be nil.
@@ -81,8 +81,8 @@ type (
 	RightOption = runtime.TableOption
 	// RightHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRightHooks, or use RightHookFuncs.
 	RightHooks interface {
-		LoadRight(context.Context, RightRows) error     // once, before the first apply: the rows on disk
-		ApplyRight(context.Context, []RightEvent) error // the events of each commit, in revision order, before it
+		LoadRight(context.Context, RightRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyRight(context.Context, []RightEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedRightHooks()
 	}
 	// RightHookFuncs implements RightHooks with two functions. Either may be nil.
@@ -233,7 +233,7 @@ func NewLeftWriter(b runtime.Bucket, opts ...runtime.WriterOption) LeftWriter {
 // ParseLeft parses one entry of the bucket. It needs no fold.
 func ParseLeft(r runtime.RawEntry) (LeftEvent, *runtime.Rejection) { return LeftDesc.Parse(r) }
 
-// WithLeftHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithLeftHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithLeftHooks(h LeftHooks) LeftOption {
 	return runtime.HooksOf[LeftHookFuncs](h, LeftHooks.LoadLeft, LeftHooks.ApplyLeft)
 }
@@ -389,7 +389,7 @@ func NewRightWriter(b runtime.Bucket, opts ...runtime.WriterOption) RightWriter 
 // ParseRight parses one entry of the bucket. It needs no fold.
 func ParseRight(r runtime.RawEntry) (RightEvent, *runtime.Rejection) { return RightDesc.Parse(r) }
 
-// WithRightHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithRightHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithRightHooks(h RightHooks) RightOption {
 	return runtime.HooksOf[RightHookFuncs](h, RightHooks.LoadRight, RightHooks.ApplyRight)
 }

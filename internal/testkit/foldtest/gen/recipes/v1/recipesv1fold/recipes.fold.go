@@ -43,8 +43,8 @@ type (
 	RouteOption = runtime.TableOption
 	// RouteHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRouteHooks, or use RouteHookFuncs.
 	RouteHooks interface {
-		LoadRoute(context.Context, RouteRows) error     // once, before the first apply: the rows on disk
-		ApplyRoute(context.Context, []RouteEvent) error // the events of each commit, in revision order, before it
+		LoadRoute(context.Context, RouteRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyRoute(context.Context, []RouteEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedRouteHooks()
 	}
 	// RouteHookFuncs implements RouteHooks with two functions. Either may be nil.
@@ -81,8 +81,8 @@ type (
 	RouteV2Option = runtime.TableOption
 	// RouteV2Hooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRouteV2Hooks, or use RouteV2HookFuncs.
 	RouteV2Hooks interface {
-		LoadRouteV2(context.Context, RouteV2Rows) error     // once, before the first apply: the rows on disk
-		ApplyRouteV2(context.Context, []RouteV2Event) error // the events of each commit, in revision order, before it
+		LoadRouteV2(context.Context, RouteV2Rows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyRouteV2(context.Context, []RouteV2Event) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedRouteV2Hooks()
 	}
 	// RouteV2HookFuncs implements RouteV2Hooks with two functions. Either may be nil.
@@ -119,8 +119,8 @@ type (
 	NoteOption = runtime.TableOption
 	// NoteHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedNoteHooks, or use NoteHookFuncs.
 	NoteHooks interface {
-		LoadNote(context.Context, NoteRows) error     // once, before the first apply: the rows on disk
-		ApplyNote(context.Context, []NoteEvent) error // the events of each commit, in revision order, before it
+		LoadNote(context.Context, NoteRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyNote(context.Context, []NoteEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedNoteHooks()
 	}
 	// NoteHookFuncs implements NoteHooks with two functions. Either may be nil.
@@ -270,7 +270,7 @@ func NewRouteWriter(b runtime.Bucket, opts ...runtime.WriterOption) RouteWriter 
 // ParseRoute parses one entry of the bucket. It needs no fold.
 func ParseRoute(r runtime.RawEntry) (RouteEvent, *runtime.Rejection) { return RouteDesc.Parse(r) }
 
-// WithRouteHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithRouteHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithRouteHooks(h RouteHooks) RouteOption {
 	return runtime.HooksOf[RouteHookFuncs](h, RouteHooks.LoadRoute, RouteHooks.ApplyRoute)
 }
@@ -433,7 +433,7 @@ func NewRouteV2Writer(b runtime.Bucket, opts ...runtime.WriterOption) RouteV2Wri
 // ParseRouteV2 parses one entry of the bucket. It needs no fold.
 func ParseRouteV2(r runtime.RawEntry) (RouteV2Event, *runtime.Rejection) { return RouteV2Desc.Parse(r) }
 
-// WithRouteV2Hooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithRouteV2Hooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithRouteV2Hooks(h RouteV2Hooks) RouteV2Option {
 	return runtime.HooksOf[RouteV2HookFuncs](h, RouteV2Hooks.LoadRouteV2, RouteV2Hooks.ApplyRouteV2)
 }
@@ -589,7 +589,7 @@ func NewNoteWriter(b runtime.Bucket, opts ...runtime.WriterOption) NoteWriter {
 // ParseNote parses one entry of the bucket. It needs no fold.
 func ParseNote(r runtime.RawEntry) (NoteEvent, *runtime.Rejection) { return NoteDesc.Parse(r) }
 
-// WithNoteHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithNoteHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithNoteHooks(h NoteHooks) NoteOption {
 	return runtime.HooksOf[NoteHookFuncs](h, NoteHooks.LoadNote, NoteHooks.ApplyNote)
 }

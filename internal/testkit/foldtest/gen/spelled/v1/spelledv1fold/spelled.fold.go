@@ -52,8 +52,8 @@ type (
 	SiteOption = runtime.TableOption
 	// SiteHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedSiteHooks, or use SiteHookFuncs.
 	SiteHooks interface {
-		LoadSite(context.Context, SiteRows) error     // once, before the first apply: the rows on disk
-		ApplySite(context.Context, []SiteEvent) error // the events of each commit, in revision order, before it
+		LoadSite(context.Context, SiteRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplySite(context.Context, []SiteEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedSiteHooks()
 	}
 	// SiteHookFuncs implements SiteHooks with two functions. Either may be nil.
@@ -90,8 +90,8 @@ type (
 	PageOption = runtime.TableOption
 	// PageHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedPageHooks, or use PageHookFuncs.
 	PageHooks interface {
-		LoadPage(context.Context, PageRows) error     // once, before the first apply: the rows on disk
-		ApplyPage(context.Context, []PageEvent) error // the events of each commit, in revision order, before it
+		LoadPage(context.Context, PageRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyPage(context.Context, []PageEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedPageHooks()
 	}
 	// PageHookFuncs implements PageHooks with two functions. Either may be nil.
@@ -128,8 +128,8 @@ type (
 	ZoneOption = runtime.TableOption
 	// ZoneHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedZoneHooks, or use ZoneHookFuncs.
 	ZoneHooks interface {
-		LoadZone(context.Context, ZoneRows) error     // once, before the first apply: the rows on disk
-		ApplyZone(context.Context, []ZoneEvent) error // the events of each commit, in revision order, before it
+		LoadZone(context.Context, ZoneRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyZone(context.Context, []ZoneEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedZoneHooks()
 	}
 	// ZoneHookFuncs implements ZoneHooks with two functions. Either may be nil.
@@ -170,8 +170,8 @@ type (
 	LooseOption = runtime.TableOption
 	// LooseHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedLooseHooks, or use LooseHookFuncs.
 	LooseHooks interface {
-		LoadLoose(context.Context, LooseRows) error     // once, before the first apply: the rows on disk
-		ApplyLoose(context.Context, []LooseEvent) error // the events of each commit, in revision order, before it
+		LoadLoose(context.Context, LooseRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyLoose(context.Context, []LooseEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedLooseHooks()
 	}
 	// LooseHookFuncs implements LooseHooks with two functions. Either may be nil.
@@ -202,8 +202,8 @@ type (
 	TotalOption = runtime.TableOption
 	// TotalHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedTotalHooks, or use TotalHookFuncs.
 	TotalHooks interface {
-		LoadTotal(context.Context, TotalRows) error     // once, before the first apply: the rows on disk
-		ApplyTotal(context.Context, []TotalEvent) error // the events of each commit, in revision order, before it
+		LoadTotal(context.Context, TotalRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyTotal(context.Context, []TotalEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedTotalHooks()
 	}
 	// TotalHookFuncs implements TotalHooks with two functions. Either may be nil.
@@ -427,7 +427,7 @@ func NewSiteWriter(b runtime.Bucket, opts ...runtime.WriterOption) SiteWriter {
 // ParseSite parses one entry of the bucket. It needs no fold.
 func ParseSite(r runtime.RawEntry) (SiteEvent, *runtime.Rejection) { return SiteDesc.Parse(r) }
 
-// WithSiteHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithSiteHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithSiteHooks(h SiteHooks) SiteOption {
 	return runtime.HooksOf[SiteHookFuncs](h, SiteHooks.LoadSite, SiteHooks.ApplySite)
 }
@@ -592,7 +592,7 @@ func NewPageWriter(b runtime.Bucket, opts ...runtime.WriterOption) PageWriter {
 // ParsePage parses one entry of the bucket. It needs no fold.
 func ParsePage(r runtime.RawEntry) (PageEvent, *runtime.Rejection) { return PageDesc.Parse(r) }
 
-// WithPageHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithPageHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithPageHooks(h PageHooks) PageOption {
 	return runtime.HooksOf[PageHookFuncs](h, PageHooks.LoadPage, PageHooks.ApplyPage)
 }
@@ -749,7 +749,7 @@ func NewZoneWriter(b runtime.Bucket, opts ...runtime.WriterOption) ZoneWriter {
 // ParseZone parses one entry of the bucket. It needs no fold.
 func ParseZone(r runtime.RawEntry) (ZoneEvent, *runtime.Rejection) { return ZoneDesc.Parse(r) }
 
-// WithZoneHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithZoneHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithZoneHooks(h ZoneHooks) ZoneOption {
 	return runtime.HooksOf[ZoneHookFuncs](h, ZoneHooks.LoadZone, ZoneHooks.ApplyZone)
 }
@@ -946,7 +946,7 @@ func NewLooseWriter(b runtime.Bucket, opts ...runtime.WriterOption) LooseWriter 
 // ParseLoose parses one entry of the bucket. It needs no fold.
 func ParseLoose(r runtime.RawEntry) (LooseEvent, *runtime.Rejection) { return LooseDesc.Parse(r) }
 
-// WithLooseHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithLooseHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithLooseHooks(h LooseHooks) LooseOption {
 	return runtime.HooksOf[LooseHookFuncs](h, LooseHooks.LoadLoose, LooseHooks.ApplyLoose)
 }
@@ -1048,7 +1048,7 @@ func (t TotalTable) At(s *runtime.Snapshot) TotalTable { return TotalTable{t.Tab
 // ParseTotal parses one entry of the bucket. It needs no fold.
 func ParseTotal(r runtime.RawEntry) (TotalEvent, *runtime.Rejection) { return TotalDesc.Parse(r) }
 
-// WithTotalHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithTotalHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithTotalHooks(h TotalHooks) TotalOption {
 	return runtime.HooksOf[TotalHookFuncs](h, TotalHooks.LoadTotal, TotalHooks.ApplyTotal)
 }

@@ -74,8 +74,8 @@ type (
 	CounterOption = runtime.TableOption
 	// CounterHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedCounterHooks, or use CounterHookFuncs.
 	CounterHooks interface {
-		LoadCounter(context.Context, CounterRows) error     // once, before the first apply: the rows on disk
-		ApplyCounter(context.Context, []CounterEvent) error // the events of each commit, in revision order, before it
+		LoadCounter(context.Context, CounterRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyCounter(context.Context, []CounterEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedCounterHooks()
 	}
 	// CounterHookFuncs implements CounterHooks with two functions. Either may be nil.
@@ -109,8 +109,8 @@ type (
 	NoteOption = runtime.TableOption
 	// NoteHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedNoteHooks, or use NoteHookFuncs.
 	NoteHooks interface {
-		LoadNote(context.Context, NoteRows) error     // once, before the first apply: the rows on disk
-		ApplyNote(context.Context, []NoteEvent) error // the events of each commit, in revision order, before it
+		LoadNote(context.Context, NoteRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyNote(context.Context, []NoteEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedNoteHooks()
 	}
 	// NoteHookFuncs implements NoteHooks with two functions. Either may be nil.
@@ -141,8 +141,8 @@ type (
 	PageOption = runtime.TableOption
 	// PageHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedPageHooks, or use PageHookFuncs.
 	PageHooks interface {
-		LoadPage(context.Context, PageRows) error     // once, before the first apply: the rows on disk
-		ApplyPage(context.Context, []PageEvent) error // the events of each commit, in revision order, before it
+		LoadPage(context.Context, PageRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyPage(context.Context, []PageEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedPageHooks()
 	}
 	// PageHookFuncs implements PageHooks with two functions. Either may be nil.
@@ -173,8 +173,8 @@ type (
 	ClaimOption = runtime.TableOption
 	// ClaimHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedClaimHooks, or use ClaimHookFuncs.
 	ClaimHooks interface {
-		LoadClaim(context.Context, ClaimRows) error     // once, before the first apply: the rows on disk
-		ApplyClaim(context.Context, []ClaimEvent) error // the events of each commit, in revision order, before it
+		LoadClaim(context.Context, ClaimRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyClaim(context.Context, []ClaimEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedClaimHooks()
 	}
 	// ClaimHookFuncs implements ClaimHooks with two functions. Either may be nil.
@@ -370,7 +370,7 @@ func (t CounterTable) PeekAllByTotal(total int64) iter.Seq2[CounterKey, *tallyv1
 // ParseCounter parses one entry of the bucket. It needs no fold.
 func ParseCounter(r runtime.RawEntry) (CounterEvent, *runtime.Rejection) { return CounterDesc.Parse(r) }
 
-// WithCounterHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithCounterHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithCounterHooks(h CounterHooks) CounterOption {
 	return runtime.HooksOf[CounterHookFuncs](h, CounterHooks.LoadCounter, CounterHooks.ApplyCounter)
 }
@@ -465,7 +465,7 @@ func (t NoteTable) At(s *runtime.Snapshot) NoteTable { return NoteTable{t.Unorde
 // ParseNote parses one entry of the bucket. It needs no fold.
 func ParseNote(r runtime.RawEntry) (NoteEvent, *runtime.Rejection) { return NoteDesc.Parse(r) }
 
-// WithNoteHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithNoteHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithNoteHooks(h NoteHooks) NoteOption {
 	return runtime.HooksOf[NoteHookFuncs](h, NoteHooks.LoadNote, NoteHooks.ApplyNote)
 }
@@ -567,7 +567,7 @@ func (t PageTable) At(s *runtime.Snapshot) PageTable { return PageTable{t.Table.
 // ParsePage parses one entry of the bucket. It needs no fold.
 func ParsePage(r runtime.RawEntry) (PageEvent, *runtime.Rejection) { return PageDesc.Parse(r) }
 
-// WithPageHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithPageHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithPageHooks(h PageHooks) PageOption {
 	return runtime.HooksOf[PageHookFuncs](h, PageHooks.LoadPage, PageHooks.ApplyPage)
 }
@@ -687,7 +687,7 @@ func (t ClaimTable) PeekAllByHost(domain string) iter.Seq2[ClaimKey, *tallyv1.Cl
 // ParseClaim parses one entry of the bucket. It needs no fold.
 func ParseClaim(r runtime.RawEntry) (ClaimEvent, *runtime.Rejection) { return ClaimDesc.Parse(r) }
 
-// WithClaimHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithClaimHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithClaimHooks(h ClaimHooks) ClaimOption {
 	return runtime.HooksOf[ClaimHookFuncs](h, ClaimHooks.LoadClaim, ClaimHooks.ApplyClaim)
 }

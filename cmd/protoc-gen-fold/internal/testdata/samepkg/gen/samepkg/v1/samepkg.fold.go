@@ -44,8 +44,8 @@ type (
 	ThingOption = runtime.TableOption
 	// ThingHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedThingHooks, or use ThingHookFuncs.
 	ThingHooks interface {
-		LoadThing(context.Context, ThingRows) error     // once, before the first apply: the rows on disk
-		ApplyThing(context.Context, []ThingEvent) error // the events of each commit, in revision order, before it
+		LoadThing(context.Context, ThingRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyThing(context.Context, []ThingEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedThingHooks()
 	}
 	// ThingHookFuncs implements ThingHooks with two functions. Either may be nil.
@@ -192,7 +192,7 @@ func NewThingWriter(b runtime.Bucket, opts ...runtime.WriterOption) ThingWriter 
 // ParseThing parses one entry of the bucket. It needs no fold.
 func ParseThing(r runtime.RawEntry) (ThingEvent, *runtime.Rejection) { return ThingDesc.Parse(r) }
 
-// WithThingHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithThingHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithThingHooks(h ThingHooks) ThingOption {
 	return runtime.HooksOf[ThingHookFuncs](h, ThingHooks.LoadThing, ThingHooks.ApplyThing)
 }

@@ -42,8 +42,8 @@ type (
 	AccountOption = runtime.TableOption
 	// AccountHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedAccountHooks, or use AccountHookFuncs.
 	AccountHooks interface {
-		LoadAccount(context.Context, AccountRows) error     // once, before the first apply: the rows on disk
-		ApplyAccount(context.Context, []AccountEvent) error // the events of each commit, in revision order, before it
+		LoadAccount(context.Context, AccountRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyAccount(context.Context, []AccountEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedAccountHooks()
 	}
 	// AccountHookFuncs implements AccountHooks with two functions. Either may be nil.
@@ -80,8 +80,8 @@ type (
 	SecretOption = runtime.TableOption
 	// SecretHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedSecretHooks, or use SecretHookFuncs.
 	SecretHooks interface {
-		LoadSecret(context.Context, SecretRows) error     // once, before the first apply: the rows on disk
-		ApplySecret(context.Context, []SecretEvent) error // the events of each commit, in revision order, before it
+		LoadSecret(context.Context, SecretRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplySecret(context.Context, []SecretEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedSecretHooks()
 	}
 	// SecretHookFuncs implements SecretHooks with two functions. Either may be nil.
@@ -118,8 +118,8 @@ type (
 	BrokenOption = runtime.TableOption
 	// BrokenHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedBrokenHooks, or use BrokenHookFuncs.
 	BrokenHooks interface {
-		LoadBroken(context.Context, BrokenRows) error     // once, before the first apply: the rows on disk
-		ApplyBroken(context.Context, []BrokenEvent) error // the events of each commit, in revision order, before it
+		LoadBroken(context.Context, BrokenRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyBroken(context.Context, []BrokenEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedBrokenHooks()
 	}
 	// BrokenHookFuncs implements BrokenHooks with two functions. Either may be nil.
@@ -273,7 +273,7 @@ func NewAccountWriter(b runtime.Bucket, opts ...runtime.WriterOption) AccountWri
 // ParseAccount parses one entry of the bucket. It needs no fold.
 func ParseAccount(r runtime.RawEntry) (AccountEvent, *runtime.Rejection) { return AccountDesc.Parse(r) }
 
-// WithAccountHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithAccountHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithAccountHooks(h AccountHooks) AccountOption {
 	return runtime.HooksOf[AccountHookFuncs](h, AccountHooks.LoadAccount, AccountHooks.ApplyAccount)
 }
@@ -431,7 +431,7 @@ func NewSecretWriter(b runtime.Bucket, opts ...runtime.WriterOption) SecretWrite
 // ParseSecret parses one entry of the bucket. It needs no fold.
 func ParseSecret(r runtime.RawEntry) (SecretEvent, *runtime.Rejection) { return SecretDesc.Parse(r) }
 
-// WithSecretHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithSecretHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithSecretHooks(h SecretHooks) SecretOption {
 	return runtime.HooksOf[SecretHookFuncs](h, SecretHooks.LoadSecret, SecretHooks.ApplySecret)
 }
@@ -589,7 +589,7 @@ func NewBrokenWriter(b runtime.Bucket, opts ...runtime.WriterOption) BrokenWrite
 // ParseBroken parses one entry of the bucket. It needs no fold.
 func ParseBroken(r runtime.RawEntry) (BrokenEvent, *runtime.Rejection) { return BrokenDesc.Parse(r) }
 
-// WithBrokenHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithBrokenHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithBrokenHooks(h BrokenHooks) BrokenOption {
 	return runtime.HooksOf[BrokenHookFuncs](h, BrokenHooks.LoadBroken, BrokenHooks.ApplyBroken)
 }

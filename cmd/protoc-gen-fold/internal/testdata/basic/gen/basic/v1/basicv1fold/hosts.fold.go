@@ -43,8 +43,8 @@ type (
 	HostOption = runtime.TableOption
 	// HostHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedHostHooks, or use HostHookFuncs.
 	HostHooks interface {
-		LoadHost(context.Context, HostRows) error     // once, before the first apply: the rows on disk
-		ApplyHost(context.Context, []HostEvent) error // the events of each commit, in revision order, before it
+		LoadHost(context.Context, HostRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyHost(context.Context, []HostEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedHostHooks()
 	}
 	// HostHookFuncs implements HostHooks with two functions. Either may be nil.
@@ -84,8 +84,8 @@ type (
 	Host_SlotOption = runtime.TableOption
 	// Host_SlotHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedHost_SlotHooks, or use Host_SlotHookFuncs.
 	Host_SlotHooks interface {
-		LoadHost_Slot(context.Context, Host_SlotRows) error     // once, before the first apply: the rows on disk
-		ApplyHost_Slot(context.Context, []Host_SlotEvent) error // the events of each commit, in revision order, before it
+		LoadHost_Slot(context.Context, Host_SlotRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyHost_Slot(context.Context, []Host_SlotEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedHost_SlotHooks()
 	}
 	// Host_SlotHookFuncs implements Host_SlotHooks with two functions. Either may be nil.
@@ -121,8 +121,8 @@ type (
 	OriginOption = runtime.TableOption
 	// OriginHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedOriginHooks, or use OriginHookFuncs.
 	OriginHooks interface {
-		LoadOrigin(context.Context, OriginRows) error     // once, before the first apply: the rows on disk
-		ApplyOrigin(context.Context, []OriginEvent) error // the events of each commit, in revision order, before it
+		LoadOrigin(context.Context, OriginRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyOrigin(context.Context, []OriginEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedOriginHooks()
 	}
 	// OriginHookFuncs implements OriginHooks with two functions. Either may be nil.
@@ -275,7 +275,7 @@ func NewHostWriter(b runtime.Bucket, opts ...runtime.WriterOption) HostWriter {
 // ParseHost parses one entry of the bucket. It needs no fold.
 func ParseHost(r runtime.RawEntry) (HostEvent, *runtime.Rejection) { return HostDesc.Parse(r) }
 
-// WithHostHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithHostHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithHostHooks(h HostHooks) HostOption {
 	return runtime.HooksOf[HostHookFuncs](h, HostHooks.LoadHost, HostHooks.ApplyHost)
 }
@@ -440,7 +440,7 @@ func ParseHost_Slot(r runtime.RawEntry) (Host_SlotEvent, *runtime.Rejection) {
 	return Host_SlotDesc.Parse(r)
 }
 
-// WithHost_SlotHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithHost_SlotHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithHost_SlotHooks(h Host_SlotHooks) Host_SlotOption {
 	return runtime.HooksOf[Host_SlotHookFuncs](h, Host_SlotHooks.LoadHost_Slot, Host_SlotHooks.ApplyHost_Slot)
 }
@@ -600,7 +600,7 @@ func NewOriginWriter(b runtime.Bucket, opts ...runtime.WriterOption) OriginWrite
 // ParseOrigin parses one entry of the bucket. It needs no fold.
 func ParseOrigin(r runtime.RawEntry) (OriginEvent, *runtime.Rejection) { return OriginDesc.Parse(r) }
 
-// WithOriginHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithOriginHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithOriginHooks(h OriginHooks) OriginOption {
 	return runtime.HooksOf[OriginHookFuncs](h, OriginHooks.LoadOrigin, OriginHooks.ApplyOrigin)
 }

@@ -42,8 +42,8 @@ type (
 	UserOption = runtime.TableOption
 	// UserHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedUserHooks, or use UserHookFuncs.
 	UserHooks interface {
-		LoadUser(context.Context, UserRows) error     // once, before the first apply: the rows on disk
-		ApplyUser(context.Context, []UserEvent) error // the events of each commit, in revision order, before it
+		LoadUser(context.Context, UserRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyUser(context.Context, []UserEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedUserHooks()
 	}
 	// UserHookFuncs implements UserHooks with two functions. Either may be nil.
@@ -187,7 +187,7 @@ func NewUserWriter(b runtime.Bucket, opts ...runtime.WriterOption) UserWriter {
 // ParseUser parses one entry of the bucket. It needs no fold.
 func ParseUser(r runtime.RawEntry) (UserEvent, *runtime.Rejection) { return UserDesc.Parse(r) }
 
-// WithUserHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithUserHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithUserHooks(h UserHooks) UserOption {
 	return runtime.HooksOf[UserHookFuncs](h, UserHooks.LoadUser, UserHooks.ApplyUser)
 }

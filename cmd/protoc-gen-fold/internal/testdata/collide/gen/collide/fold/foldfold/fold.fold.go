@@ -45,8 +45,8 @@ type (
 	ItemOption = runtime.TableOption
 	// ItemHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedItemHooks, or use ItemHookFuncs.
 	ItemHooks interface {
-		LoadItem(context.Context, ItemRows) error     // once, before the first apply: the rows on disk
-		ApplyItem(context.Context, []ItemEvent) error // the events of each commit, in revision order, before it
+		LoadItem(context.Context, ItemRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyItem(context.Context, []ItemEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedItemHooks()
 	}
 	// ItemHookFuncs implements ItemHooks with two functions. Either may be nil.
@@ -193,7 +193,7 @@ func NewItemWriter(b runtime.Bucket, opts ...runtime.WriterOption) ItemWriter {
 // ParseItem parses one entry of the bucket. It needs no fold.
 func ParseItem(r runtime.RawEntry) (ItemEvent, *runtime.Rejection) { return ItemDesc.Parse(r) }
 
-// WithItemHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithItemHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithItemHooks(h ItemHooks) ItemOption {
 	return runtime.HooksOf[ItemHookFuncs](h, ItemHooks.LoadItem, ItemHooks.ApplyItem)
 }

@@ -46,8 +46,8 @@ type (
 	WordOption = runtime.TableOption
 	// WordHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedWordHooks, or use WordHookFuncs.
 	WordHooks interface {
-		LoadWord(context.Context, WordRows) error     // once, before the first apply: the rows on disk
-		ApplyWord(context.Context, []WordEvent) error // the events of each commit, in revision order, before it
+		LoadWord(context.Context, WordRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyWord(context.Context, []WordEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedWordHooks()
 	}
 	// WordHookFuncs implements WordHooks with two functions. Either may be nil.
@@ -84,8 +84,8 @@ type (
 	NameOption = runtime.TableOption
 	// NameHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedNameHooks, or use NameHookFuncs.
 	NameHooks interface {
-		LoadName(context.Context, NameRows) error     // once, before the first apply: the rows on disk
-		ApplyName(context.Context, []NameEvent) error // the events of each commit, in revision order, before it
+		LoadName(context.Context, NameRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyName(context.Context, []NameEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedNameHooks()
 	}
 	// NameHookFuncs implements NameHooks with two functions. Either may be nil.
@@ -127,8 +127,8 @@ type (
 	ImportOption = runtime.TableOption
 	// ImportHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedImportHooks, or use ImportHookFuncs.
 	ImportHooks interface {
-		LoadImport(context.Context, ImportRows) error     // once, before the first apply: the rows on disk
-		ApplyImport(context.Context, []ImportEvent) error // the events of each commit, in revision order, before it
+		LoadImport(context.Context, ImportRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyImport(context.Context, []ImportEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedImportHooks()
 	}
 	// ImportHookFuncs implements ImportHooks with two functions. Either may be nil.
@@ -164,8 +164,8 @@ type (
 	GetOption = runtime.TableOption
 	// GetHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedGetHooks, or use GetHookFuncs.
 	GetHooks interface {
-		LoadGet(context.Context, GetRows) error     // once, before the first apply: the rows on disk
-		ApplyGet(context.Context, []GetEvent) error // the events of each commit, in revision order, before it
+		LoadGet(context.Context, GetRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyGet(context.Context, []GetEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedGetHooks()
 	}
 	// GetHookFuncs implements GetHooks with two functions. Either may be nil.
@@ -341,7 +341,7 @@ func NewWordWriter(b runtime.Bucket, opts ...runtime.WriterOption) WordWriter {
 // ParseWord parses one entry of the bucket. It needs no fold.
 func ParseWord(r runtime.RawEntry) (WordEvent, *runtime.Rejection) { return WordDesc.Parse(r) }
 
-// WithWordHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithWordHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithWordHooks(h WordHooks) WordOption {
 	return runtime.HooksOf[WordHookFuncs](h, WordHooks.LoadWord, WordHooks.ApplyWord)
 }
@@ -510,7 +510,7 @@ func NewNameWriter(b runtime.Bucket, opts ...runtime.WriterOption) NameWriter {
 // ParseName parses one entry of the bucket. It needs no fold.
 func ParseName(r runtime.RawEntry) (NameEvent, *runtime.Rejection) { return NameDesc.Parse(r) }
 
-// WithNameHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithNameHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithNameHooks(h NameHooks) NameOption {
 	return runtime.HooksOf[NameHookFuncs](h, NameHooks.LoadName, NameHooks.ApplyName)
 }
@@ -684,7 +684,7 @@ func NewImportWriter(b runtime.Bucket, opts ...runtime.WriterOption) ImportWrite
 // ParseImport parses one entry of the bucket. It needs no fold.
 func ParseImport(r runtime.RawEntry) (ImportEvent, *runtime.Rejection) { return ImportDesc.Parse(r) }
 
-// WithImportHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithImportHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithImportHooks(h ImportHooks) ImportOption {
 	return runtime.HooksOf[ImportHookFuncs](h, ImportHooks.LoadImport, ImportHooks.ApplyImport)
 }
@@ -843,7 +843,7 @@ func NewGetWriter(b runtime.Bucket, opts ...runtime.WriterOption) GetWriter {
 // ParseGet parses one entry of the bucket. It needs no fold.
 func ParseGet(r runtime.RawEntry) (GetEvent, *runtime.Rejection) { return GetDesc.Parse(r) }
 
-// WithGetHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithGetHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithGetHooks(h GetHooks) GetOption {
 	return runtime.HooksOf[GetHookFuncs](h, GetHooks.LoadGet, GetHooks.ApplyGet)
 }

@@ -42,8 +42,8 @@ type (
 	RunOption = runtime.TableOption
 	// RunHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRunHooks, or use RunHookFuncs.
 	RunHooks interface {
-		LoadRun(context.Context, RunRows) error     // once, before the first apply: the rows on disk
-		ApplyRun(context.Context, []RunEvent) error // the events of each commit, in revision order, before it
+		LoadRun(context.Context, RunRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyRun(context.Context, []RunEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedRunHooks()
 	}
 	// RunHookFuncs implements RunHooks with two functions. Either may be nil.
@@ -228,7 +228,7 @@ func NewRunWriter(b runtime.Bucket, opts ...runtime.WriterOption) RunWriter {
 // ParseRun parses one entry of the bucket. It needs no fold.
 func ParseRun(r runtime.RawEntry) (RunEvent, *runtime.Rejection) { return RunDesc.Parse(r) }
 
-// WithRunHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithRunHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithRunHooks(h RunHooks) RunOption {
 	return runtime.HooksOf[RunHookFuncs](h, RunHooks.LoadRun, RunHooks.ApplyRun)
 }

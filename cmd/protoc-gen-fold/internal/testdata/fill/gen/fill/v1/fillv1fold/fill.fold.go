@@ -49,8 +49,8 @@ type (
 	EntryOption = runtime.TableOption
 	// EntryHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedEntryHooks, or use EntryHookFuncs.
 	EntryHooks interface {
-		LoadEntry(context.Context, EntryRows) error     // once, before the first apply: the rows on disk
-		ApplyEntry(context.Context, []EntryEvent) error // the events of each commit, in revision order, before it
+		LoadEntry(context.Context, EntryRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyEntry(context.Context, []EntryEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedEntryHooks()
 	}
 	// EntryHookFuncs implements EntryHooks with two functions. Either may be nil.
@@ -86,8 +86,8 @@ type (
 	OnlyOption = runtime.TableOption
 	// OnlyHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedOnlyHooks, or use OnlyHookFuncs.
 	OnlyHooks interface {
-		LoadOnly(context.Context, OnlyRows) error     // once, before the first apply: the rows on disk
-		ApplyOnly(context.Context, []OnlyEvent) error // the events of each commit, in revision order, before it
+		LoadOnly(context.Context, OnlyRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyOnly(context.Context, []OnlyEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedOnlyHooks()
 	}
 	// OnlyHookFuncs implements OnlyHooks with two functions. Either may be nil.
@@ -270,7 +270,7 @@ func NewEntryWriter(b runtime.Bucket, opts ...runtime.WriterOption) EntryWriter 
 // ParseEntry parses one entry of the bucket. It needs no fold.
 func ParseEntry(r runtime.RawEntry) (EntryEvent, *runtime.Rejection) { return EntryDesc.Parse(r) }
 
-// WithEntryHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithEntryHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithEntryHooks(h EntryHooks) EntryOption {
 	return runtime.HooksOf[EntryHookFuncs](h, EntryHooks.LoadEntry, EntryHooks.ApplyEntry)
 }
@@ -426,7 +426,7 @@ func NewOnlyWriter(b runtime.Bucket, opts ...runtime.WriterOption) OnlyWriter {
 // ParseOnly parses one entry of the bucket. It needs no fold.
 func ParseOnly(r runtime.RawEntry) (OnlyEvent, *runtime.Rejection) { return OnlyDesc.Parse(r) }
 
-// WithOnlyHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithOnlyHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithOnlyHooks(h OnlyHooks) OnlyOption {
 	return runtime.HooksOf[OnlyHookFuncs](h, OnlyHooks.LoadOnly, OnlyHooks.ApplyOnly)
 }

@@ -45,8 +45,8 @@ type (
 	ItemOption = runtime.TableOption
 	// ItemHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedItemHooks, or use ItemHookFuncs.
 	ItemHooks interface {
-		LoadItem(context.Context, ItemRows) error     // once, before the first apply: the rows on disk
-		ApplyItem(context.Context, []ItemEvent) error // the events of each commit, in revision order, before it
+		LoadItem(context.Context, ItemRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyItem(context.Context, []ItemEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedItemHooks()
 	}
 	// ItemHookFuncs implements ItemHooks with two functions. Either may be nil.
@@ -86,8 +86,8 @@ type (
 	UnorderedOption = runtime.TableOption
 	// UnorderedHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedUnorderedHooks, or use UnorderedHookFuncs.
 	UnorderedHooks interface {
-		LoadUnordered(context.Context, UnorderedRows) error     // once, before the first apply: the rows on disk
-		ApplyUnordered(context.Context, []UnorderedEvent) error // the events of each commit, in revision order, before it
+		LoadUnordered(context.Context, UnorderedRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyUnordered(context.Context, []UnorderedEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedUnorderedHooks()
 	}
 	// UnorderedHookFuncs implements UnorderedHooks with two functions. Either may be nil.
@@ -481,7 +481,7 @@ func NewItemWriter(b runtime.Bucket, opts ...runtime.WriterOption) ItemWriter {
 // ParseItem parses one entry of the bucket. It needs no fold.
 func ParseItem(r runtime.RawEntry) (ItemEvent, *runtime.Rejection) { return ItemDesc.Parse(r) }
 
-// WithItemHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithItemHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithItemHooks(h ItemHooks) ItemOption {
 	return runtime.HooksOf[ItemHookFuncs](h, ItemHooks.LoadItem, ItemHooks.ApplyItem)
 }
@@ -703,7 +703,7 @@ func ParseUnordered(r runtime.RawEntry) (UnorderedEvent, *runtime.Rejection) {
 	return UnorderedDesc.Parse(r)
 }
 
-// WithUnorderedHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithUnorderedHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithUnorderedHooks(h UnorderedHooks) UnorderedOption {
 	return runtime.HooksOf[UnorderedHookFuncs](h, UnorderedHooks.LoadUnordered, UnorderedHooks.ApplyUnordered)
 }

@@ -49,8 +49,8 @@ type (
 	PlainOption = runtime.TableOption
 	// PlainHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedPlainHooks, or use PlainHookFuncs.
 	PlainHooks interface {
-		LoadPlain(context.Context, PlainRows) error     // once, before the first apply: the rows on disk
-		ApplyPlain(context.Context, []PlainEvent) error // the events of each commit, in revision order, before it
+		LoadPlain(context.Context, PlainRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyPlain(context.Context, []PlainEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedPlainHooks()
 	}
 	// PlainHookFuncs implements PlainHooks with two functions. Either may be nil.
@@ -90,8 +90,8 @@ type (
 	MomentOption = runtime.TableOption
 	// MomentHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedMomentHooks, or use MomentHookFuncs.
 	MomentHooks interface {
-		LoadMoment(context.Context, MomentRows) error     // once, before the first apply: the rows on disk
-		ApplyMoment(context.Context, []MomentEvent) error // the events of each commit, in revision order, before it
+		LoadMoment(context.Context, MomentRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyMoment(context.Context, []MomentEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedMomentHooks()
 	}
 	// MomentHookFuncs implements MomentHooks with two functions. Either may be nil.
@@ -133,8 +133,8 @@ type (
 	FilledOption = runtime.TableOption
 	// FilledHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedFilledHooks, or use FilledHookFuncs.
 	FilledHooks interface {
-		LoadFilled(context.Context, FilledRows) error     // once, before the first apply: the rows on disk
-		ApplyFilled(context.Context, []FilledEvent) error // the events of each commit, in revision order, before it
+		LoadFilled(context.Context, FilledRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyFilled(context.Context, []FilledEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedFilledHooks()
 	}
 	// FilledHookFuncs implements FilledHooks with two functions. Either may be nil.
@@ -176,8 +176,8 @@ type (
 	LeaseOption = runtime.TableOption
 	// LeaseHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedLeaseHooks, or use LeaseHookFuncs.
 	LeaseHooks interface {
-		LoadLease(context.Context, LeaseRows) error     // once, before the first apply: the rows on disk
-		ApplyLease(context.Context, []LeaseEvent) error // the events of each commit, in revision order, before it
+		LoadLease(context.Context, LeaseRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyLease(context.Context, []LeaseEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedLeaseHooks()
 	}
 	// LeaseHookFuncs implements LeaseHooks with two functions. Either may be nil.
@@ -222,8 +222,8 @@ type (
 	BlobOption = runtime.TableOption
 	// BlobHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedBlobHooks, or use BlobHookFuncs.
 	BlobHooks interface {
-		LoadBlob(context.Context, BlobRows) error     // once, before the first apply: the rows on disk
-		ApplyBlob(context.Context, []BlobEvent) error // the events of each commit, in revision order, before it
+		LoadBlob(context.Context, BlobRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyBlob(context.Context, []BlobEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedBlobHooks()
 	}
 	// BlobHookFuncs implements BlobHooks with two functions. Either may be nil.
@@ -263,8 +263,8 @@ type (
 	MixedOption = runtime.TableOption
 	// MixedHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedMixedHooks, or use MixedHookFuncs.
 	MixedHooks interface {
-		LoadMixed(context.Context, MixedRows) error     // once, before the first apply: the rows on disk
-		ApplyMixed(context.Context, []MixedEvent) error // the events of each commit, in revision order, before it
+		LoadMixed(context.Context, MixedRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyMixed(context.Context, []MixedEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedMixedHooks()
 	}
 	// MixedHookFuncs implements MixedHooks with two functions. Either may be nil.
@@ -471,7 +471,7 @@ func NewPlainWriter(b runtime.Bucket, opts ...runtime.WriterOption) PlainWriter 
 // ParsePlain parses one entry of the bucket. It needs no fold.
 func ParsePlain(r runtime.RawEntry) (PlainEvent, *runtime.Rejection) { return PlainDesc.Parse(r) }
 
-// WithPlainHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithPlainHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithPlainHooks(h PlainHooks) PlainOption {
 	return runtime.HooksOf[PlainHookFuncs](h, PlainHooks.LoadPlain, PlainHooks.ApplyPlain)
 }
@@ -647,7 +647,7 @@ func NewMomentWriter(b runtime.Bucket, opts ...runtime.WriterOption) MomentWrite
 // ParseMoment parses one entry of the bucket. It needs no fold.
 func ParseMoment(r runtime.RawEntry) (MomentEvent, *runtime.Rejection) { return MomentDesc.Parse(r) }
 
-// WithMomentHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithMomentHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithMomentHooks(h MomentHooks) MomentOption {
 	return runtime.HooksOf[MomentHookFuncs](h, MomentHooks.LoadMoment, MomentHooks.ApplyMoment)
 }
@@ -829,7 +829,7 @@ func NewFilledWriter(b runtime.Bucket, opts ...runtime.WriterOption) FilledWrite
 // ParseFilled parses one entry of the bucket. It needs no fold.
 func ParseFilled(r runtime.RawEntry) (FilledEvent, *runtime.Rejection) { return FilledDesc.Parse(r) }
 
-// WithFilledHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithFilledHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithFilledHooks(h FilledHooks) FilledOption {
 	return runtime.HooksOf[FilledHookFuncs](h, FilledHooks.LoadFilled, FilledHooks.ApplyFilled)
 }
@@ -1017,7 +1017,7 @@ func NewLeaseWriter(b runtime.Bucket, opts ...runtime.WriterOption) LeaseWriter 
 // ParseLease parses one entry of the bucket. It needs no fold.
 func ParseLease(r runtime.RawEntry) (LeaseEvent, *runtime.Rejection) { return LeaseDesc.Parse(r) }
 
-// WithLeaseHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithLeaseHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithLeaseHooks(h LeaseHooks) LeaseOption {
 	return runtime.HooksOf[LeaseHookFuncs](h, LeaseHooks.LoadLease, LeaseHooks.ApplyLease)
 }
@@ -1196,7 +1196,7 @@ func NewBlobWriter(b runtime.Bucket, opts ...runtime.WriterOption) BlobWriter {
 // ParseBlob parses one entry of the bucket. It needs no fold.
 func ParseBlob(r runtime.RawEntry) (BlobEvent, *runtime.Rejection) { return BlobDesc.Parse(r) }
 
-// WithBlobHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithBlobHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithBlobHooks(h BlobHooks) BlobOption {
 	return runtime.HooksOf[BlobHookFuncs](h, BlobHooks.LoadBlob, BlobHooks.ApplyBlob)
 }
@@ -1359,7 +1359,7 @@ func NewMixedWriter(b runtime.Bucket, opts ...runtime.WriterOption) MixedWriter 
 // ParseMixed parses one entry of the bucket. It needs no fold.
 func ParseMixed(r runtime.RawEntry) (MixedEvent, *runtime.Rejection) { return MixedDesc.Parse(r) }
 
-// WithMixedHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithMixedHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithMixedHooks(h MixedHooks) MixedOption {
 	return runtime.HooksOf[MixedHookFuncs](h, MixedHooks.LoadMixed, MixedHooks.ApplyMixed)
 }

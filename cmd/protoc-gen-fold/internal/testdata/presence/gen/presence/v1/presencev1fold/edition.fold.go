@@ -45,8 +45,8 @@ type (
 	EditionOption = runtime.TableOption
 	// EditionHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedEditionHooks, or use EditionHookFuncs.
 	EditionHooks interface {
-		LoadEdition(context.Context, EditionRows) error     // once, before the first apply: the rows on disk
-		ApplyEdition(context.Context, []EditionEvent) error // the events of each commit, in revision order, before it
+		LoadEdition(context.Context, EditionRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyEdition(context.Context, []EditionEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedEditionHooks()
 	}
 	// EditionHookFuncs implements EditionHooks with two functions. Either may be nil.
@@ -207,7 +207,7 @@ func NewEditionWriter(b runtime.Bucket, opts ...runtime.WriterOption) EditionWri
 // ParseEdition parses one entry of the bucket. It needs no fold.
 func ParseEdition(r runtime.RawEntry) (EditionEvent, *runtime.Rejection) { return EditionDesc.Parse(r) }
 
-// WithEditionHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithEditionHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithEditionHooks(h EditionHooks) EditionOption {
 	return runtime.HooksOf[EditionHookFuncs](h, EditionHooks.LoadEdition, EditionHooks.ApplyEdition)
 }

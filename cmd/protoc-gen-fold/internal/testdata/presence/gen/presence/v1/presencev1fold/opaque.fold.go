@@ -45,8 +45,8 @@ type (
 	OpaqueOption = runtime.TableOption
 	// OpaqueHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedOpaqueHooks, or use OpaqueHookFuncs.
 	OpaqueHooks interface {
-		LoadOpaque(context.Context, OpaqueRows) error     // once, before the first apply: the rows on disk
-		ApplyOpaque(context.Context, []OpaqueEvent) error // the events of each commit, in revision order, before it
+		LoadOpaque(context.Context, OpaqueRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyOpaque(context.Context, []OpaqueEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedOpaqueHooks()
 	}
 	// OpaqueHookFuncs implements OpaqueHooks with two functions. Either may be nil.
@@ -196,7 +196,7 @@ func NewOpaqueWriter(b runtime.Bucket, opts ...runtime.WriterOption) OpaqueWrite
 // ParseOpaque parses one entry of the bucket. It needs no fold.
 func ParseOpaque(r runtime.RawEntry) (OpaqueEvent, *runtime.Rejection) { return OpaqueDesc.Parse(r) }
 
-// WithOpaqueHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithOpaqueHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithOpaqueHooks(h OpaqueHooks) OpaqueOption {
 	return runtime.HooksOf[OpaqueHookFuncs](h, OpaqueHooks.LoadOpaque, OpaqueHooks.ApplyOpaque)
 }

@@ -42,8 +42,8 @@ type (
 	ThreeOption = runtime.TableOption
 	// ThreeHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedThreeHooks, or use ThreeHookFuncs.
 	ThreeHooks interface {
-		LoadThree(context.Context, ThreeRows) error     // once, before the first apply: the rows on disk
-		ApplyThree(context.Context, []ThreeEvent) error // the events of each commit, in revision order, before it
+		LoadThree(context.Context, ThreeRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyThree(context.Context, []ThreeEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedThreeHooks()
 	}
 	// ThreeHookFuncs implements ThreeHooks with two functions. Either may be nil.
@@ -191,7 +191,7 @@ func NewThreeWriter(b runtime.Bucket, opts ...runtime.WriterOption) ThreeWriter 
 // ParseThree parses one entry of the bucket. It needs no fold.
 func ParseThree(r runtime.RawEntry) (ThreeEvent, *runtime.Rejection) { return ThreeDesc.Parse(r) }
 
-// WithThreeHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithThreeHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithThreeHooks(h ThreeHooks) ThreeOption {
 	return runtime.HooksOf[ThreeHookFuncs](h, ThreeHooks.LoadThree, ThreeHooks.ApplyThree)
 }

@@ -46,8 +46,8 @@ type (
 	TwoOption = runtime.TableOption
 	// TwoHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedTwoHooks, or use TwoHookFuncs.
 	TwoHooks interface {
-		LoadTwo(context.Context, TwoRows) error     // once, before the first apply: the rows on disk
-		ApplyTwo(context.Context, []TwoEvent) error // the events of each commit, in revision order, before it
+		LoadTwo(context.Context, TwoRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyTwo(context.Context, []TwoEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedTwoHooks()
 	}
 	// TwoHookFuncs implements TwoHooks with two functions. Either may be nil.
@@ -202,7 +202,7 @@ func NewTwoWriter(b runtime.Bucket, opts ...runtime.WriterOption) TwoWriter {
 // ParseTwo parses one entry of the bucket. It needs no fold.
 func ParseTwo(r runtime.RawEntry) (TwoEvent, *runtime.Rejection) { return TwoDesc.Parse(r) }
 
-// WithTwoHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithTwoHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithTwoHooks(h TwoHooks) TwoOption {
 	return runtime.HooksOf[TwoHookFuncs](h, TwoHooks.LoadTwo, TwoHooks.ApplyTwo)
 }

@@ -42,8 +42,8 @@ type (
 	SettingsOption = runtime.TableOption
 	// SettingsHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedSettingsHooks, or use SettingsHookFuncs.
 	SettingsHooks interface {
-		LoadSettings(context.Context, SettingsRows) error     // once, before the first apply: the rows on disk
-		ApplySettings(context.Context, []SettingsEvent) error // the events of each commit, in revision order, before it
+		LoadSettings(context.Context, SettingsRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplySettings(context.Context, []SettingsEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedSettingsHooks()
 	}
 	// SettingsHookFuncs implements SettingsHooks with two functions. Either may be nil.
@@ -79,8 +79,8 @@ type (
 	BlobOption = runtime.TableOption
 	// BlobHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedBlobHooks, or use BlobHookFuncs.
 	BlobHooks interface {
-		LoadBlob(context.Context, BlobRows) error     // once, before the first apply: the rows on disk
-		ApplyBlob(context.Context, []BlobEvent) error // the events of each commit, in revision order, before it
+		LoadBlob(context.Context, BlobRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyBlob(context.Context, []BlobEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedBlobHooks()
 	}
 	// BlobHookFuncs implements BlobHooks with two functions. Either may be nil.
@@ -116,8 +116,8 @@ type (
 	TreeOption = runtime.TableOption
 	// TreeHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedTreeHooks, or use TreeHookFuncs.
 	TreeHooks interface {
-		LoadTree(context.Context, TreeRows) error     // once, before the first apply: the rows on disk
-		ApplyTree(context.Context, []TreeEvent) error // the events of each commit, in revision order, before it
+		LoadTree(context.Context, TreeRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyTree(context.Context, []TreeEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedTreeHooks()
 	}
 	// TreeHookFuncs implements TreeHooks with two functions. Either may be nil.
@@ -153,8 +153,8 @@ type (
 	MetaOption = runtime.TableOption
 	// MetaHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedMetaHooks, or use MetaHookFuncs.
 	MetaHooks interface {
-		LoadMeta(context.Context, MetaRows) error     // once, before the first apply: the rows on disk
-		ApplyMeta(context.Context, []MetaEvent) error // the events of each commit, in revision order, before it
+		LoadMeta(context.Context, MetaRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyMeta(context.Context, []MetaEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedMetaHooks()
 	}
 	// MetaHookFuncs implements MetaHooks with two functions. Either may be nil.
@@ -194,8 +194,8 @@ type (
 	LeafOption = runtime.TableOption
 	// LeafHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedLeafHooks, or use LeafHookFuncs.
 	LeafHooks interface {
-		LoadLeaf(context.Context, LeafRows) error     // once, before the first apply: the rows on disk
-		ApplyLeaf(context.Context, []LeafEvent) error // the events of each commit, in revision order, before it
+		LoadLeaf(context.Context, LeafRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyLeaf(context.Context, []LeafEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedLeafHooks()
 	}
 	// LeafHookFuncs implements LeafHooks with two functions. Either may be nil.
@@ -355,7 +355,7 @@ func ParseSettings(r runtime.RawEntry) (SettingsEvent, *runtime.Rejection) {
 	return SettingsDesc.Parse(r)
 }
 
-// WithSettingsHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithSettingsHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithSettingsHooks(h SettingsHooks) SettingsOption {
 	return runtime.HooksOf[SettingsHookFuncs](h, SettingsHooks.LoadSettings, SettingsHooks.ApplySettings)
 }
@@ -520,7 +520,7 @@ func NewBlobWriter(b runtime.Bucket, opts ...runtime.WriterOption) BlobWriter {
 // ParseBlob parses one entry of the bucket. It needs no fold.
 func ParseBlob(r runtime.RawEntry) (BlobEvent, *runtime.Rejection) { return BlobDesc.Parse(r) }
 
-// WithBlobHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithBlobHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithBlobHooks(h BlobHooks) BlobOption {
 	return runtime.HooksOf[BlobHookFuncs](h, BlobHooks.LoadBlob, BlobHooks.ApplyBlob)
 }
@@ -682,7 +682,7 @@ func NewTreeWriter(b runtime.Bucket, opts ...runtime.WriterOption) TreeWriter {
 // ParseTree parses one entry of the bucket. It needs no fold.
 func ParseTree(r runtime.RawEntry) (TreeEvent, *runtime.Rejection) { return TreeDesc.Parse(r) }
 
-// WithTreeHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithTreeHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithTreeHooks(h TreeHooks) TreeOption {
 	return runtime.HooksOf[TreeHookFuncs](h, TreeHooks.LoadTree, TreeHooks.ApplyTree)
 }
@@ -846,7 +846,7 @@ func NewMetaWriter(b runtime.Bucket, opts ...runtime.WriterOption) MetaWriter {
 // ParseMeta parses one entry of the bucket. It needs no fold.
 func ParseMeta(r runtime.RawEntry) (MetaEvent, *runtime.Rejection) { return MetaDesc.Parse(r) }
 
-// WithMetaHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithMetaHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithMetaHooks(h MetaHooks) MetaOption {
 	return runtime.HooksOf[MetaHookFuncs](h, MetaHooks.LoadMeta, MetaHooks.ApplyMeta)
 }
@@ -1012,7 +1012,7 @@ func NewLeafWriter(b runtime.Bucket, opts ...runtime.WriterOption) LeafWriter {
 // ParseLeaf parses one entry of the bucket. It needs no fold.
 func ParseLeaf(r runtime.RawEntry) (LeafEvent, *runtime.Rejection) { return LeafDesc.Parse(r) }
 
-// WithLeafHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithLeafHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithLeafHooks(h LeafHooks) LeafOption {
 	return runtime.HooksOf[LeafHookFuncs](h, LeafHooks.LoadLeaf, LeafHooks.ApplyLeaf)
 }

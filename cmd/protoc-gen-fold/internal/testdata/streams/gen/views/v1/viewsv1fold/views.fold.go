@@ -46,8 +46,8 @@ type (
 	DecideOption = runtime.TableOption
 	// DecideHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedDecideHooks, or use DecideHookFuncs.
 	DecideHooks interface {
-		LoadDecide(context.Context, DecideRows) error     // once, before the first apply: the rows on disk
-		ApplyDecide(context.Context, []DecideEvent) error // the events of each commit, in revision order, before it
+		LoadDecide(context.Context, DecideRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyDecide(context.Context, []DecideEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedDecideHooks()
 	}
 	// DecideHookFuncs implements DecideHooks with two functions. Either may be nil.
@@ -84,8 +84,8 @@ type (
 	OrderOption = runtime.TableOption
 	// OrderHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedOrderHooks, or use OrderHookFuncs.
 	OrderHooks interface {
-		LoadOrder(context.Context, OrderRows) error     // once, before the first apply: the rows on disk
-		ApplyOrder(context.Context, []OrderEvent) error // the events of each commit, in revision order, before it
+		LoadOrder(context.Context, OrderRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyOrder(context.Context, []OrderEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedOrderHooks()
 	}
 	// OrderHookFuncs implements OrderHooks with two functions. Either may be nil.
@@ -191,7 +191,7 @@ func (t DecideTable) At(s *runtime.Snapshot) DecideTable { return DecideTable{t.
 // ParseDecide parses one entry of the bucket. It needs no fold.
 func ParseDecide(r runtime.RawEntry) (DecideEvent, *runtime.Rejection) { return DecideDesc.Parse(r) }
 
-// WithDecideHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithDecideHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithDecideHooks(h DecideHooks) DecideOption {
 	return runtime.HooksOf[DecideHookFuncs](h, DecideHooks.LoadDecide, DecideHooks.ApplyDecide)
 }
@@ -347,7 +347,7 @@ func NewOrderWriter(b runtime.Bucket, opts ...runtime.WriterOption) OrderWriter 
 // ParseOrder parses one entry of the bucket. It needs no fold.
 func ParseOrder(r runtime.RawEntry) (OrderEvent, *runtime.Rejection) { return OrderDesc.Parse(r) }
 
-// WithOrderHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithOrderHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithOrderHooks(h OrderHooks) OrderOption {
 	return runtime.HooksOf[OrderHookFuncs](h, OrderHooks.LoadOrder, OrderHooks.ApplyOrder)
 }

@@ -43,8 +43,8 @@ type (
 	TextOption = runtime.TableOption
 	// TextHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedTextHooks, or use TextHookFuncs.
 	TextHooks interface {
-		LoadText(context.Context, TextRows) error     // once, before the first apply: the rows on disk
-		ApplyText(context.Context, []TextEvent) error // the events of each commit, in revision order, before it
+		LoadText(context.Context, TextRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyText(context.Context, []TextEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedTextHooks()
 	}
 	// TextHookFuncs implements TextHooks with two functions. Either may be nil.
@@ -85,8 +85,8 @@ type (
 	NumberOption = runtime.TableOption
 	// NumberHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedNumberHooks, or use NumberHookFuncs.
 	NumberHooks interface {
-		LoadNumber(context.Context, NumberRows) error     // once, before the first apply: the rows on disk
-		ApplyNumber(context.Context, []NumberEvent) error // the events of each commit, in revision order, before it
+		LoadNumber(context.Context, NumberRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyNumber(context.Context, []NumberEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedNumberHooks()
 	}
 	// NumberHookFuncs implements NumberHooks with two functions. Either may be nil.
@@ -127,8 +127,8 @@ type (
 	WideOption = runtime.TableOption
 	// WideHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedWideHooks, or use WideHookFuncs.
 	WideHooks interface {
-		LoadWide(context.Context, WideRows) error     // once, before the first apply: the rows on disk
-		ApplyWide(context.Context, []WideEvent) error // the events of each commit, in revision order, before it
+		LoadWide(context.Context, WideRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyWide(context.Context, []WideEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedWideHooks()
 	}
 	// WideHookFuncs implements WideHooks with two functions. Either may be nil.
@@ -169,8 +169,8 @@ type (
 	ChoiceOption = runtime.TableOption
 	// ChoiceHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedChoiceHooks, or use ChoiceHookFuncs.
 	ChoiceHooks interface {
-		LoadChoice(context.Context, ChoiceRows) error     // once, before the first apply: the rows on disk
-		ApplyChoice(context.Context, []ChoiceEvent) error // the events of each commit, in revision order, before it
+		LoadChoice(context.Context, ChoiceRows) error     // the rows on disk, before the first apply; repeated if it fails
+		ApplyChoice(context.Context, []ChoiceEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedChoiceHooks()
 	}
 	// ChoiceHookFuncs implements ChoiceHooks with two functions. Either may be nil.
@@ -347,7 +347,7 @@ func NewTextWriter(b runtime.Bucket, opts ...runtime.WriterOption) TextWriter {
 // ParseText parses one entry of the bucket. It needs no fold.
 func ParseText(r runtime.RawEntry) (TextEvent, *runtime.Rejection) { return TextDesc.Parse(r) }
 
-// WithTextHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithTextHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithTextHooks(h TextHooks) TextOption {
 	return runtime.HooksOf[TextHookFuncs](h, TextHooks.LoadText, TextHooks.ApplyText)
 }
@@ -560,7 +560,7 @@ func NewNumberWriter(b runtime.Bucket, opts ...runtime.WriterOption) NumberWrite
 // ParseNumber parses one entry of the bucket. It needs no fold.
 func ParseNumber(r runtime.RawEntry) (NumberEvent, *runtime.Rejection) { return NumberDesc.Parse(r) }
 
-// WithNumberHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithNumberHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithNumberHooks(h NumberHooks) NumberOption {
 	return runtime.HooksOf[NumberHookFuncs](h, NumberHooks.LoadNumber, NumberHooks.ApplyNumber)
 }
@@ -732,7 +732,7 @@ func NewWideWriter(b runtime.Bucket, opts ...runtime.WriterOption) WideWriter {
 // ParseWide parses one entry of the bucket. It needs no fold.
 func ParseWide(r runtime.RawEntry) (WideEvent, *runtime.Rejection) { return WideDesc.Parse(r) }
 
-// WithWideHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithWideHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithWideHooks(h WideHooks) WideOption {
 	return runtime.HooksOf[WideHookFuncs](h, WideHooks.LoadWide, WideHooks.ApplyWide)
 }
@@ -905,7 +905,7 @@ func NewChoiceWriter(b runtime.Bucket, opts ...runtime.WriterOption) ChoiceWrite
 // ParseChoice parses one entry of the bucket. It needs no fold.
 func ParseChoice(r runtime.RawEntry) (ChoiceEvent, *runtime.Rejection) { return ChoiceDesc.Parse(r) }
 
-// WithChoiceHooks sets the table's hooks. With fold.Open, use fold.Follow instead.
+// WithChoiceHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
 func WithChoiceHooks(h ChoiceHooks) ChoiceOption {
 	return runtime.HooksOf[ChoiceHookFuncs](h, ChoiceHooks.LoadChoice, ChoiceHooks.ApplyChoice)
 }

@@ -166,7 +166,8 @@ func removeAMaxAge(t *testing.T) {
 	s.finish()
 
 	// A new node has every row, so the older ones start afresh, one at a time.
-	s.contains(s.sectionOf("repair.md", heading), "give each older node [an empty directory]", "restart those in memory")
+	section := s.sectionOf("repair.md", heading)
+	s.contains(section, "give each older node [an empty directory]", "restart those in memory")
 	s.resumeWriter()
 	s.disk.stop()
 	testkit.Must(s, os.RemoveAll(s.store))

@@ -9,13 +9,13 @@ import (
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 	"github.com/typedfold/fold/internal/capability"
+	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/internal/fold/badrow"
 	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/fold/start"
 	"github.com/typedfold/fold/internal/projection"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
-	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/repair"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -130,7 +130,7 @@ func (t *table) callLoad(ctx context.Context, g store.Getter, timer *follower.Ca
 // describeTable returns what package badrow needs to compare a table's rows in snap with the bucket.
 func (b *Builder) describeTable(t *table, snap store.Snapshot) (badrow.Table, error) {
 	info, cursor := b.recovery.log, snap.Cursor()
-	audited := b.o.Repair.AuditEvery >= 0 && protocol.ListingTruth(info.Retention.Protocol(), cursor.SeenEvicting) == protocol.TruthYes
+	audited := b.o.Repair.AuditEvery >= 0 && eviction.Of(info.Retention).Remembering(cursor).ListsAllRows()
 	d := badrow.Table{
 		Scope: b.o.Scope, Bounds: t.Bounds(t.Schema.Prefix()), Owns: t.owns,
 		Drops: t.drops(), AbsenceRemoves: t.drops() || audited, After: cursor.Revision(),

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/eviction"
+	"github.com/typedfold/fold/internal/fold/bulk"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
@@ -28,15 +30,16 @@ func (w *writer) keptTable() *table {
 // writesKept reports whether conditional writes use kept rows. Without artifacts, nodes differ in which they have.
 func writesKept(f *Fold) bool { return f.o.Repair.Source != nil }
 
-// isBounded is bucket.IsBounded for the settings that the fold has last read.
-func isBounded(f *Fold) bool {
-	return bucket.IsBounded(f.follower.Retention(), f.Cursor().SeenEvicting)
+// evictionOf returns the policy of the settings that the fold has last read.
+func evictionOf(f *Fold) eviction.Policy {
+	return eviction.Of(f.follower.Retention()).Remembering(f.Cursor())
 }
 
+// isBounded reports whether the fold may keep rows that its bucket lacks.
+func isBounded(f *Fold) bool { return evictionOf(f).HasKeptRows() }
+
 // mayEvict is like isBounded, but TTLs count too.
-func mayEvict(f *Fold) bool {
-	return f.follower.Retention().EvictsCurrentValues || f.Cursor().SeenEvicting
-}
+func mayEvict(f *Fold) bool { return evictionOf(f).EvictsOrDid() }
 
 // header returns the newest record of a key without its value. Its version is unknown if there is none.
 func (t *table) header(key string) (store.Record, error) {
@@ -88,7 +91,7 @@ func viewKept(ctx context.Context, f *Fold, read time.Time) (*keptView, error) {
 
 	logs := f.logs()
 	sameLog := logs.Rows == logs.Bucket && f.follower.Follows(log)
-	if !sameLog || !bucket.IsBounded(log.Retention, f.Cursor().SeenEvicting) {
+	if !sameLog || !eviction.Of(log.Retention).Remembering(f.Cursor()).HasKeptRows() {
 		return nil, nil
 	}
 
@@ -100,7 +103,10 @@ func viewKept(ctx context.Context, f *Fold, read time.Time) (*keptView, error) {
 		return nil, bucket.NotWritten(errors.New("the row is evicted, and the mirror is cut off from its origin"))
 	}
 
-	evicted := bucket.EvictedUpTo(log)
+	evicted, err := evictedUpTo(ctx, f.source, log)
+	if err != nil {
+		return nil, bucket.NotWritten(err)
+	}
 	cause := errors.New("its hook may be waiting for the caller") // if the wait ends early without an error
 	if failed, ok := errors.AsType[*WrittenError](f.awaitSettled(ctx, evicted)); ok {
 		cause = failed.Err
@@ -113,6 +119,29 @@ func viewKept(ctx context.Context, f *Fold, read time.Time) (*keptView, error) {
 	}
 	v.unmarkedTo = status.UnmarkedTo
 	return v, nil
+}
+
+// evictedUpTo returns a revision after which the bucket has evicted nothing. log is the bucket's state. A mirror's lag
+// counts messages and omits the evicted ones, so only its origin can tell.
+func evictedUpTo(ctx context.Context, b kv.Bucket, log kv.LogInfo) (uint64, error) {
+	mirror, ok := b.(bulk.Bucket)
+	if !log.Mirror || !ok {
+		return eviction.UpTo(log), nil
+	}
+
+	origin, err := mirror.Bulk().Origin(ctx)
+	if err != nil {
+		return 0, err
+	}
+	theirs, err := origin.Info(ctx)
+	if err != nil {
+		return 0, err
+	}
+
+	if theirs.Mirror && theirs.Lag > 0 { // the site has no access to its origin's API
+		return 0, fmt.Errorf("the row is evicted, and the mirror is %d messages behind its origin", theirs.Lag)
+	}
+	return eviction.UpTo(theirs), nil
 }
 
 // row returns the kept row of a key that has no message in the bucket, or only that marker. It is nil if there is none.

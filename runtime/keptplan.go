@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/internal/fold/plan"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
@@ -20,7 +20,7 @@ type keptForPlan struct {
 // keptForPlan returns nil if a plan has no kept rows to see, or to warn of.
 func (w *writer) keptForPlan(log kv.LogInfo) plan.Kept {
 	f, t := w.fold(), w.keptTable()
-	if t == nil || !bucket.IsBounded(log.Retention, f.Cursor().SeenEvicting) {
+	if t == nil || !eviction.Of(log.Retention).Remembering(f.Cursor()).HasKeptRows() {
 		return nil
 	}
 	if !f.o.KeptRowsExist && t.warnedOfKept.Load() {

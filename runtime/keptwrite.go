@@ -94,7 +94,7 @@ func (k *keptWrite) warnOfCreates(ctx context.Context) {
 
 		row, _ := t.header(op.Key) // an unreadable row gets no warning
 		age := time.Since(time.Unix(0, row.UnixNano))
-		if !row.Version.IsUnknown() && bucket.OldEnoughToEvict(k.f.follower.Retention(), age) {
+		if !row.Version.IsUnknown() && evictionOf(k.f).OldEnough(age) {
 			warnIfKept(ctx, k.f, t, op.Key)
 			return // one read is enough for a batch
 		}

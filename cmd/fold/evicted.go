@@ -6,9 +6,9 @@ import (
 	"strconv"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
-	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/schema"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
@@ -91,7 +91,7 @@ func mayHaveEvicted(ctx context.Context, b *natskv.Bucket) (bool, error) {
 // has since been raised. An overwrite can look the same, so only the commands that would otherwise lose a row, or fail
 // to remove one, warn of it.
 func mayHaveExpired(log kv.LogInfo) bool {
-	return protocol.HasEvicted(log.Retention.Protocol())
+	return eviction.Of(log.Retention).HasEvicted()
 }
 
 // showKept returns the advice that shows the nodes' rows. selection is a table and some of its key fields.

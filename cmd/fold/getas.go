@@ -9,6 +9,7 @@ import (
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/cli/rowtext"
 	"github.com/typedfold/fold/internal/cli/tables"
+	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -44,7 +45,7 @@ func (g *getCommand) warnOfIncompleteCopy(ctx context.Context, b *natskv.Bucket,
 	}
 
 	log, err := b.Info(ctx)
-	if err != nil || !log.Retention.EvictsCurrentValues {
+	if err != nil || !eviction.Of(log.Retention).Evicts() {
 		return err
 	}
 	if !limitsOf(b).reached(log) && !mayHaveExpired(log) {

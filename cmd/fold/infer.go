@@ -17,6 +17,7 @@ import (
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/cli/infer"
+	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -164,7 +165,8 @@ func (p *program) readSample(ctx context.Context, f *inferFlags, args []string, 
 			sample.Add(infer.Entry{Key: e.Key, Value: e.Value})
 		}
 		info, err := b.Info(ctx)
-		f.schema.Expires = info.Retention.MaxAge > 0 || info.Retention.EvictsInside
+		policy := eviction.Of(info.Retention)
+		f.schema.Expires = policy.ByAge() || policy.ByTTL()
 		return err
 	})
 }

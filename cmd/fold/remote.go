@@ -13,8 +13,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/artifact/objects/dir"
@@ -236,5 +236,5 @@ func (f *logFlags) add(c *cobra.Command, what string) {
 // fresh reports whether a fold can resume from the artifact without a gap.
 func fresh(m *artifact.Manifest, log kv.LogInfo) bool {
 	at := protocol.Position{Log: m.Log.CreatedUnixNano, Revision: m.Rank()}
-	return protocol.RestoreAllowed(at, protocol.Position{}, bucket.BoundsAfter(m.Cursor, m.Log, log))
+	return protocol.RestoreAllowed(at, protocol.Position{}, eviction.BoundsAfter(m.Cursor, m.Log, log))
 }

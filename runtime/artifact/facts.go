@@ -18,6 +18,7 @@ func metadataOf(s store.Store) (Manifest, error) {
 		return m, err
 	}
 	m.Bucket, m.Log, m.Owed = facts.Bucket, facts.Log, facts.Audit
+	m.Log.Floor = kv.Floor{} // only the store has it
 	if m.HasScope = facts.Scope != nil; m.HasScope {
 		if m.Scope, err = kv.ParseScope(string(facts.Scope)); err != nil {
 			return m, fmt.Errorf("%w: %w", store.ErrCorrupt, err)

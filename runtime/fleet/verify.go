@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
@@ -339,7 +340,8 @@ func (c *comparer) expected(e kv.Entry, heldBy func(Node) held) (want held, ok b
 	if e.Op == kv.OpPut {
 		return held{Revision: e.Version.Seq(), Sum: keySum(e.Key, e.Version.Seq(), e.Value)}, true
 	}
-	if evicted := e.Op == kv.OpAgedOut || e.Key == "" && c.opened.Retention.EvictsCurrentValues; !evicted {
+	mayBeEvicted := e.Key == "" && eviction.Of(c.opened.Retention).Evicts()
+	if e.Op != kv.OpAgedOut && !mayBeEvicted {
 		return held{}, true
 	}
 	votes := map[uint64]int{}

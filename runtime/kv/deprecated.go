@@ -17,6 +17,9 @@ type Incarnation struct {
 	CreatedUnixNano int64
 	// AgeLimit is the lowest Retention.AgeLimit seen since the last watch was opened, in nanoseconds, or 0 for none.
 	AgeLimit int64
+	// Floor is the lowest Retention.Floor seen since then. AppendBytes omits it, so that older releases can read the
+	// record.
+	Floor Floor
 	// Samples holds a few applied messages, newest last. It must not be modified.
 	Samples []Sample
 }

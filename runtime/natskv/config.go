@@ -82,7 +82,7 @@ type BucketConfig struct {
 
 	// NoTTLs states that no writer gives a message a TTL, although the bucket allows it, as those of nats-py do. The bucket
 	// then counts as evicting only if it has other limits. If this process reads a message with a TTL after all, the
-	// statement is void from then on; a write with one is refused.
+	// statement is void from then on; a write with one is refused. The server's age-out markers don't void it.
 	NoTTLs bool
 
 	// Author labels this process's writes, in the header Fold-Author. It is printable text of up to 128 bytes. A value
@@ -177,8 +177,6 @@ func (c BucketConfig) Validate() error {
 		return fmt.Errorf("options Sealed and MarkerTTL are mutually exclusive: a TTL can remove a delete marker")
 	case c.Sealed && c.MessageTTL != Off && c.MessageTTL != Unset:
 		return fmt.Errorf("options Sealed and MessageTTL are mutually exclusive: a TTL can remove a delete marker")
-	case c.NoTTLs && c.MarkerTTL != 0:
-		return fmt.Errorf("options NoTTLs and MarkerTTL are mutually exclusive: a marker has a TTL")
 	case c.TurnOnAtomicPublish && c.AtomicPublish == Off:
 		return fmt.Errorf("option TurnOnAtomicPublish needs AtomicPublish, which is off")
 	case c.MaxControlLine < 0:

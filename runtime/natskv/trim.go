@@ -8,6 +8,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/internal/nats/kvstream"
@@ -63,7 +64,7 @@ func (t trimmer) LocalState(ctx context.Context) (trim.Bucket, error) {
 		Last:     s.LastSeq,
 		Size:     trim.Size{Bytes: s.Bytes, Messages: s.Msgs},
 		Limit:    trim.Size{Bytes: uint64(max(c.MaxBytes, 0)), Messages: uint64(max(c.MaxMsgs, 0))},
-		Evicts:   b.stream.Retention(info).EvictsCurrentValues,
+		Evicts:   eviction.Of(b.stream.Retention(info)).Evicts(),
 		Discards: c.Discard == jetstream.DiscardOld,
 		Sealed:   c.DenyPurge,
 	}

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -103,7 +103,7 @@ func (p *Repairer) target(q Request, m Manifest, info kv.LogInfo) target {
 	return target{
 		scope: p.scope,
 		local: protocol.Position{Log: q.Known.CreatedUnixNano, Revision: q.Cursor.Revision()},
-		log:   bucket.BoundsAfter(m.Cursor, m.Log, info),
+		log:   eviction.BoundsAfter(m.Cursor, m.Log, info),
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"math"
 
+	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
@@ -20,7 +21,7 @@ import (
 // evictedBeforeExporter reports whether the row at a revision may have been evicted before an artifact's exporter first
 // read the log. While the log still evicts, such an exporter has a pending audit, which says the same.
 func evictedBeforeExporter(row uint64, fold, artifact kv.Cursor, log kv.Retention) bool {
-	evictionEnded := fold.SeenEvicting && !log.EvictsCurrentValues
+	evictionEnded := eviction.Of(log).Remembering(fold).Ended()
 	return evictionEnded && !artifact.SeenEvicting && row < log.First
 }
 

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
@@ -45,7 +45,7 @@ func (p *Repairer) joinsPeers(q Request) bool { return p.hasPeers() && q.Cursor.
 func (x *restoreRun) fromExpired(ctx context.Context, candidates []Manifest, why []CandidateRefusal) (Outcome, error) {
 	x.expiredOK = true
 	for i, m := range candidates {
-		resumes := bucket.CanResume(kv.OpenRequest{After: m.Cursor, Known: m.Log}, x.info)
+		resumes := eviction.ArtifactResumes(m.Cursor, m.Log, x.info)
 		expired := !resumes || errors.Is(why[i].Err, kv.ErrCursorExpired)
 		if !expired || x.target(m).check(m, x.r) != "" {
 			continue

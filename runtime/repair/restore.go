@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/capability"
+	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
-	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -296,7 +296,7 @@ func (x *restoreRun) readLog(ctx context.Context) error {
 			NotedCreated: time.Unix(0, was), Created: info.Created}
 	}
 	x.info = info
-	x.sawEvicted(protocol.HasEvicted(info.Retention.Protocol()))
+	x.sawEvicted(eviction.Of(info.Retention).HasEvicted())
 	return nil
 }
 

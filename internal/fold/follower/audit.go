@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/sys/backoff"
@@ -248,8 +249,7 @@ func (f *Follower) unaffectedByTTLs() bool {
 
 	info := f.log.latest.Load().info
 	unread := info.Created.IsZero()
-	onlyTTLs := info.Retention.EvictsInside && info.Retention.MaxAge == 0 && !info.Retention.EvictsByLimit
-	return unread || onlyTTLs
+	return unread || eviction.Of(info.Retention).OnlyByTTL()
 }
 
 // routineUntil returns the time until which the pending audit of s counts as routine. It is zero if there is no such audit.

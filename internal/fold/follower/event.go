@@ -61,7 +61,7 @@ type watchOpened struct {
 func (e watchOpened) handle(f *Follower) machine.Input {
 	e.misses.hurryAudit(f)
 	f.opened(e.watch)
-	e.in.Evicts = e.watch.reading.info.Retention.EvictsCurrentValues
+	e.in.Evicts = e.watch.reading.policy().Evicts()
 	e.misses.addTo(&e.in.Doubts, f, e.in.Head)
 	return e.in
 }

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -106,11 +107,11 @@ func sinceNano(t int64) int64 {
 // listed is the revision at which that listing began, and otherwise 0. A delete marker written since may already be gone,
 // so that range counts as a gap.
 func OpenedInput(info kv.LogInfo, after kv.Cursor, listed uint64) machine.Opened {
-	o := machine.Opened{Head: info.Last, Evicted: protocol.HasEvicted(info.Retention.Protocol())}
+	o := machine.Opened{Head: info.Last, Evicted: eviction.Of(info.Retention).HasEvicted()}
 	switch {
 	case after.IsNone():
 		o.Backlog = info.Subjects
-		if !listingComplete(info) || info.Retention.EvictsCurrentValues {
+		if !listingComplete(info) || eviction.Of(info.Retention).Evicts() {
 			// Recorded now: after a lost watch or a crash, a value that was evicted before its delivery leaves no trace.
 			o.AuditReasons = kv.AuditListing
 		}
@@ -137,7 +138,7 @@ func listingAudit(info kv.LogInfo) kv.AuditReason {
 
 // listingComplete reports whether the log has not evicted any current value so far.
 func listingComplete(info kv.LogInfo) bool {
-	return protocol.ListingTruth(info.Retention.Protocol(), false) == protocol.TruthYes
+	return eviction.Of(info.Retention).ListsAllRows()
 }
 
 // orderFilter drops updates that are not newer than everything received before. A watcher must not deliver them, and

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
@@ -30,7 +30,7 @@ type logState struct {
 
 	latest  atomic.Pointer[reading]              // of this log; never nil
 	markers atomic.Pointer[protocol.MarkerRules] // as last read
-	risk    bucket.EvictionRisk                  // since the last watch opened, and on until the next does
+	risk    eviction.Risk                        // since the last watch opened, and on until the next does
 
 	mu       sync.Mutex
 	identity kv.LogIdentity // its slice is replaced, never written to
@@ -43,6 +43,8 @@ type reading struct {
 	at    time.Time // when it arrived
 	asked uint64    // the fold's cursor before it was requested
 }
+
+func (r *reading) policy() eviction.Policy { return eviction.Of(r.info.Retention) }
 
 func (l *logState) getIdentity() kv.LogIdentity {
 	l.mu.Lock()
@@ -76,10 +78,10 @@ func (l *logState) opened(r *reading) {
 	if l.identity.CreatedUnixNano == 0 {
 		l.identity.CreatedUnixNano = i.Created.UnixNano()
 	}
-	l.identity.AgeLimit = i.Retention.AgeLimit.Nanoseconds()
+	l.identity = eviction.Noted(l.identity, i.Retention)
 }
 
-// read records polled settings. Only the next watch may raise the age limit: the lower one may have evicted messages
+// read records polled settings. Only the next watch may raise a limit: the lower one may have evicted messages
 // that were not delivered yet. It returns false for another log.
 func (l *logState) read(r *reading) bool {
 	i := r.info
@@ -90,7 +92,7 @@ func (l *logState) read(r *reading) bool {
 	if l.identity.CreatedUnixNano != i.Created.UnixNano() {
 		return false
 	}
-	l.identity.AgeLimit = min(l.identity.AgeLimit, i.Retention.AgeLimit.Nanoseconds())
+	l.identity = eviction.Lowered(l.identity, i.Retention)
 	l.setLatest(r)
 	return true
 }

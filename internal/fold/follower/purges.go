@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/capability"
+	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/nats/pace"
@@ -91,7 +92,7 @@ func (d *purgeDetector) check() error {
 		return err
 	}
 	info := r.info
-	d.noteAgeLimit(info.Retention.AgeLimit.Nanoseconds())
+	d.noteAgeLimit(eviction.Of(info.Retention).AgeLimit().Nanoseconds())
 	mirrorsTTLs := f.sweeper != nil && info.Markers.MessageTTL
 	if !d.canPurge() && !mirrorsTTLs {
 		return nil
@@ -124,7 +125,7 @@ func (d *purgeDetector) sampleRows(info kv.LogInfo) (oldest uint64, keeps bool, 
 	if err != nil {
 		return 0, false, err
 	}
-	keeps = !info.Retention.EvictsCurrentValues && !info.Retention.Unknown && !snap.Cursor().SeenEvicting
+	keeps = eviction.Of(info.Retention).Remembering(snap.Cursor()).NeverEvicts()
 	unproven := f.Status().Unproven // the sign would only repeat such doubts
 	oldest, err = oldestRow(f.ctx, snap, f.cfg.Scope, func(key string, r store.Record) bool {
 		return keeps || !unproven && f.cfg.Tables.KindOf(key) == protocol.RowKept && d.tooYoungToAgeOut(r, info)
@@ -255,7 +256,7 @@ func (d *purgeDetector) noteAgeLimit(limit int64) {
 }
 
 func (d *purgeDetector) tooYoungToAgeOut(r store.Record, info kv.LogInfo) bool {
-	limit := info.Retention.AgeLimit.Nanoseconds()
+	limit := eviction.Of(info.Retention).AgeLimit().Nanoseconds()
 	return !info.ServerTime.IsZero() && protocol.GapHoldsNoEviction(protocol.GapAge{
 		AgeOnly: limit > 0, MaxAge: limit, Noted: d.ageLimit, WrittenAt: r.UnixNano, Now: info.ServerTime.UnixNano(),
 	})

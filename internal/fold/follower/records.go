@@ -26,7 +26,7 @@ const (
 // recordNames are the store's meta records that follow from the follower's state.
 var recordNames = [...]string{
 	store.MetaMirror, metaMirrored, layout.MetaLoading, store.MetaUnmarked, layout.MetaSettled, metaAging, metaCaughtUp,
-	metaLoadDoubt, metaLargeKeys,
+	metaLoadDoubt, metaLargeKeys, layout.MetaFloor,
 }
 
 // records holds their values in that order. "" is none.
@@ -77,6 +77,7 @@ func (f *Follower) load() (err error) {
 	f.deletes.since.Store(cursor.Revision())
 	f.transience = transientRecord{all: facts.Transient, known: facts.Transient, aging: stored[metaAging]}
 	f.abandoned = layout.LastConsumer(s)
+	f.watermark = layout.LastWatermark(s, facts.Log.CreatedUnixNano)
 	return f.notes.load(s)
 }
 
@@ -116,7 +117,7 @@ func (f *Follower) recordsAt(cursor kv.Cursor, settled uint64) records {
 	}
 	return records{
 		mirror, mirrored, loading, unmarked, belowCursor, f.agingRecord(), f.caughtUpRecord(cursor), loadDoubt,
-		bucket.LargeKeysOf(f.cfg.Watcher).Record(),
+		bucket.LargeKeysOf(f.cfg.Watcher).Record(), layout.FloorRecord(f.log.getIdentity().Floor),
 	}
 }
 

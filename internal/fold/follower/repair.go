@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/capability"
+	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/internal/fold/condition"
 	"github.com/typedfold/fold/internal/fold/failure"
 	"github.com/typedfold/fold/internal/machine"
@@ -94,7 +95,8 @@ func (f *Follower) readLog(ctx context.Context) (*reading, error) {
 
 // sawEviction reports whether the cursor must record an eviction. A mirror may skip one at any time without noticing.
 func (f *Follower) sawEviction(info kv.LogInfo) bool {
-	return protocol.HasEvicted(info.Retention.Protocol()) || f.cfg.Tables.Mirror && info.Retention.EvictsCurrentValues
+	policy := eviction.Of(info.Retention)
+	return policy.HasEvicted() || (f.cfg.Tables.Mirror && policy.Evicts())
 }
 
 // Doubts returns the reasons for an audit that apply to a fold. A mirror does not miss what was evicted.

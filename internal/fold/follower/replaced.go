@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/internal/fold/badrow"
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/nats/pace"
@@ -82,7 +83,7 @@ func (a Asker) Replaced(events []badrow.Event) []bool {
 	// The rows of a repair may be those of the new log already.
 	logChanged := !injected && (at.logChanged || info.Created.UnixNano() != f.log.getIdentity().CreatedUnixNano)
 	adopts := logChanged && (f.cfg.Repair.AdoptNewLog || f.permit() != repair.Permit{} || f.allTransient())
-	complete := !injected && !at.cursor.SeenEvicting && listingComplete(info)
+	complete := !injected && eviction.Of(info.Retention).Remembering(at.cursor).ListsAllRows()
 	answers := f.lastMessages(events)
 	for i, e := range events {
 		last, answered := answers[e.Key]

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/internal/nats/outage"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/sys/jitter"
@@ -64,7 +65,7 @@ func (f *Follower) startSweeping(cursor kv.Cursor) (wait bool) {
 	if ow == nil { // the next watch does it
 		return true
 	}
-	evicts := ow.reading.info.Retention.EvictsCurrentValues || cursor.SeenEvicting
+	evicts := ow.reading.policy().Remembering(cursor).EvictsOrDid()
 	f.updateStatus() // a sweep reads the cursor and the doubt there
 	f.wg.Go(func() { f.sweepWhileOpen(ow) })
 	return evicts && !ow.after.IsNone()
@@ -126,7 +127,8 @@ func (f *Follower) nextReading(ctx context.Context, swept *reading, busy bool) *
 		return nil
 	}
 	// Under a size limit any write may evict, and a fold with a scope sees those of other keys late.
-	due := info.Retention.EvictsByLimit && (busy && !f.cfg.Scope.IsAll() || f.Status().Cursor.Revision() > info.Last)
+	bySize := eviction.Of(info.Retention).BySize()
+	due := bySize && (busy && !f.cfg.Scope.IsAll() || f.Status().Cursor.Revision() > info.Last)
 	if !due {
 		guess := seenAt(info, info.Last)
 		guess.Now, guess.TTLs = guess.Now+time.Since(swept.at).Nanoseconds(), true
@@ -145,7 +147,7 @@ func (f *Follower) nextReading(ctx context.Context, swept *reading, busy bool) *
 
 // evicts reports whether the log removes current values, or did. Any other loses them only by a purge, which an audit finds.
 func (f *Follower) evicts(info kv.LogInfo) bool {
-	return info.Retention.EvictsCurrentValues || f.Status().Cursor.SeenEvicting
+	return eviction.Of(info.Retention).Remembering(f.Status().Cursor).EvictsOrDid()
 }
 
 func seenAt(info kv.LogInfo, applied uint64) protocol.RowSeen {

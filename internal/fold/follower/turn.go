@@ -2,6 +2,7 @@ package follower
 
 import (
 	"github.com/typedfold/fold/internal/capability"
+	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/internal/store/turns"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -22,7 +23,7 @@ func (f *Follower) openInTurn(q *turns.Queue, req kv.OpenRequest, adopted bool) 
 	if err != nil || q == nil {
 		return w, nil, err
 	}
-	if !req.After.IsNone() && w.Info().Retention.EvictsCurrentValues {
+	if !req.After.IsNone() && eviction.Of(w.Info().Retention).Evicts() {
 		return w, nil, nil // the cursor could expire during a wait
 	}
 	opened := OpenedInput(w.Info(), req.After, 0)

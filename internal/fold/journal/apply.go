@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/internal/fold/plan"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -76,7 +77,7 @@ func (p *Plan) changes(log kv.LogInfo) []plan.Change {
 		k := p.h.keys[s.Key]
 		seen := protocol.RevertSeen{
 			Head: p.h.Head, Row: s.Now.Written.Revision, Last: k.lastAt, LastIsPut: k.lastOp == kv.OpPut,
-			Evicts: log.Retention.EvictsCurrentValues, First: log.First,
+			Evicts: eviction.Of(log.Retention).Evicts(), First: log.First,
 		}
 		if !protocol.RevertMayWrite(seen) {
 			s.Verdict = protocol.RevertLater

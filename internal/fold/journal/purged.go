@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
@@ -40,13 +41,14 @@ func (p *Plan) addRemoval(key string) (err error) {
 	h, retention := p.h, p.Log.Retention
 	at := protocol.Moment{Revision: p.Log.Last + 1, UnixNano: max(h.Head.UnixNano, p.now.UnixNano()) + 1}
 	c := &Change{Entry: Entry{Key: key, Op: kv.OpDelete, At: at, Repaired: true, Drops: tableOf(h.Tables, key).Drops}}
+	policy := eviction.Of(retention).Remembering(kv.Cursor{SeenEvicting: h.seenEvicting})
 	switch {
 	case retention.Unknown:
 		return nil
-	case !retention.EvictsCurrentValues && !h.seenEvicting: // the next audit removes the row
+	case policy.NeverEvicts(): // the next audit removes the row
 	case c.Drops: // the next sweep or audit does
 		c.Op, c.Repaired = kv.OpAgedOut, false
-	case p.selection.Purged && retention.EvictsCurrentValues && !retention.EvictsByLimit: // the nodes keep the row
+	case p.selection.Purged && policy.Evicts() && !policy.BySize(): // the nodes keep the row
 	default:
 		return nil
 	}
@@ -56,7 +58,7 @@ func (p *Plan) addRemoval(key string) (err error) {
 	if c.Old.TTL, err = store.TTLOf(h.store, key, c.Old.Written.Revision); err != nil {
 		return err
 	}
-	if p.tooOld(&c.Old) || !c.Old.Exists && retention.EvictsCurrentValues {
+	if p.tooOld(&c.Old) || !c.Old.Exists && policy.Evicts() {
 		return nil
 	}
 	c.OldRejected = !c.Old.Exists
@@ -87,7 +89,8 @@ func (p *Plan) fromLastPurge(changes []*Change) []*Change {
 // agedOutEarly reports whether c removed a row that has still not expired. On a bucket that evicts, a purge looks like that.
 // So does an eviction by size, which counts only if the caller has asked for purged rows.
 func (p *Plan) agedOutEarly(c *Change) bool {
-	return c.Op == kv.OpAgedOut && c.Old.Exists && !p.tooOld(&c.Old) && (p.selection.Purged || !p.Log.Retention.EvictsByLimit)
+	bySize := eviction.Of(p.Log.Retention).BySize()
+	return c.Op == kv.OpAgedOut && c.Old.Exists && !p.tooOld(&c.Old) && (p.selection.Purged || !bySize)
 }
 
 // spansUntil reports whether a purge may have come before Until, although the node found it later.

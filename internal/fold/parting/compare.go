@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -335,9 +336,10 @@ func (c *comparison) keyDiffers(ctx context.Context, key string) (bool, error) {
 
 func (c *comparison) judge(ours, theirs kv.KeyVersion, proven bool) bool {
 	s := KeySeen{
-		Mirror: ours, Origin: theirs, Passed: c.ours.Last, Partial: c.Partial || c.ours.Retention.EvictsByLimit,
-		MaxAge: c.ours.Retention.MaxAge, OriginMaxAge: c.theirs.Retention.MaxAge,
-		Proven: proven && !c.theirs.Retention.EvictsByLimit, // such an origin may lack any key
+		Mirror: ours, Origin: theirs, Passed: c.ours.Last,
+		Partial: c.Partial || eviction.Of(c.ours.Retention).BySize(),
+		MaxAge:  c.ours.Retention.MaxAge, OriginMaxAge: c.theirs.Retention.MaxAge,
+		Proven: proven && !eviction.Of(c.theirs.Retention).BySize(), // such an origin may lack any key
 	}
 	asked := max(cmp.Or(c.ours.ServerTime, c.began).UnixNano(), cmp.Or(c.theirs.ServerTime, c.began).UnixNano())
 	s.Now = asked + (time.Since(c.began) + clockSlack).Nanoseconds()

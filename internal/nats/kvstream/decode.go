@@ -93,6 +93,9 @@ func (st *Stream) ApplyHeaders(u *kv.Update, h nats.Header, size int) {
 		if ttl > 0 {
 			st.sawTTL.Store(true)
 		}
+		if ttl > 0 && Header(h, headerMarkerReason) == "" && !kv.Reserved(u.Key) {
+			st.sawWrittenTTL.Store(true)
+		}
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -53,6 +54,7 @@ func (st *Stream) LogInfo(info *jetstream.StreamInfo) kv.LogInfo {
 		Consumers: info.State.Consumers,
 		Bytes:     info.State.Bytes,
 		MaxBytes:  maxBytes, MaxMessages: maxMessages,
+		Largest:    st.largest(&info.Config),
 		Used:       used(info),
 		ServerTime: info.TimeStamp,
 		Retention:  st.Retention(info),
@@ -90,8 +92,49 @@ func (st *Stream) Retention(info *jetstream.StreamInfo) kv.Retention {
 	r.EvictsCurrentValues = c.MaxAge > 0 || r.EvictsInside || r.EvictsByLimit
 	if !r.EvictsInside && !r.EvictsByLimit {
 		r.AgeLimit = c.MaxAge
+	} else if !byInterest {
+		r.Floor = st.floor(c, ttls)
 	}
 	return r
+}
+
+// floor returns what a stream retains at least. ttls is true if its messages can have TTLs.
+func (st *Stream) floor(c *jetstream.StreamConfig, ttls bool) kv.Floor {
+	f := kv.Floor{Life: cmp.Or(c.MaxAge, eviction.Unlimited), Bytes: eviction.Unlimited, Messages: eviction.Unlimited}
+
+	onlyMarkersHaveTTLs := st.NoTTLs && !st.sawWrittenTTL.Load()
+	serverRaisesTTLs := c.MaxMsgsPerSubject != 1 && c.SubjectDeleteMarkerTTL > 0
+	switch {
+	case !ttls, onlyMarkersHaveTTLs:
+	case serverRaisesTTLs:
+		f.Life = min(f.Life, c.SubjectDeleteMarkerTTL.Truncate(time.Second))
+	default:
+		f.Life = min(f.Life, eviction.ShortestTTL)
+	}
+
+	if DiscardsOld(c) && c.MaxBytes > 0 {
+		f.Bytes = uint64(c.MaxBytes)
+	}
+	if DiscardsOld(c) && c.MaxMsgs > 0 {
+		f.Messages = uint64(c.MaxMsgs)
+	}
+	return f
+}
+
+// messageOverhead bounds what the server stores beside a message's headers and value: a subject, which must fit a
+// control line, and the record's own fields.
+const messageOverhead = 4<<10 + 64
+
+// largest bounds the stored size of a message.
+func (st *Stream) largest(c *jetstream.StreamConfig) uint64 {
+	size := int64(c.MaxMsgSize)
+	if size <= 0 {
+		size = st.API.Conn.MaxPayload()
+	}
+	if size <= 0 {
+		return 0
+	}
+	return uint64(size) + messageOverhead
 }
 
 func DiscardsOld(c *jetstream.StreamConfig) bool {

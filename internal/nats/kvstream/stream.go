@@ -53,6 +53,8 @@ type Stream struct {
 	// ignoresTTL is set while the stream copies messages from others without applying their TTLs. Any other stream that
 	// has a message with one allows them. sawTTL is set once such a message is read.
 	ignoresTTL, sawTTL atomic.Bool
+	// sawWrittenTTL is like sawTTL, but the server's own markers don't count.
+	sawWrittenTTL atomic.Bool
 	// cutOff is set from when a mirror was found without its origin, until it has caught up.
 	cutOff         atomic.Bool
 	asking         chan struct{}             // cancellable lock of AskLeader

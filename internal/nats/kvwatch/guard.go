@@ -24,8 +24,8 @@ import (
 // follows. Without a check the cursor would move to 9, and the fold would lack that key without knowing it.
 //
 // So the watch holds revision 9 back and reads the bucket's first revision. That is past 8, so the watch ends with a
-// *kv.ExpiredError, unless OpenRequest.OnGap says otherwise. A gap is no loss if the bucket evicts nothing, or if the missing
-// messages are too young to have aged out.
+// *kv.ExpiredError, unless OpenRequest.OnGap says otherwise. A gap is no loss if the bucket evicts nothing, or if package
+// eviction shows that the missing messages were overwritten.
 
 const (
 	// guardPace is the minimum interval between checks of the log's first revision. Updates after a gap wait for one.
@@ -39,6 +39,8 @@ type gapCheck struct {
 	checkedAt time.Time
 	clock     serverClock   // from the last check
 	hold      time.Duration // how long the buffered updates must wait for the next
+	// originKept is a revision of a mirror up to which its origin has shown that no gap is a loss.
+	originKept uint64
 }
 
 // serverClock is a server time that was not yet reached at a local time.
@@ -82,7 +84,7 @@ func (w *watch) planGuardLocked() (check bool, hold time.Duration) {
 func (w *watch) gapBase() mark {
 	base := w.out.returned
 	if w.relist {
-		base.advance(w.info.Last, kvstream.Nanos(w.info.ServerTime))
+		base.advance(w.info.Last, w.headNano)
 	}
 	return base
 }
@@ -105,20 +107,21 @@ func (w *watch) guard(ctx context.Context) error {
 		return &lostError{bucket: w.stream.Bucket, why: "a gap in the revisions can't be checked", err: err}
 	}
 	w.gaps.checkedAt, w.gaps.clock = time.Now(), serverClock{kvstream.Nanos(info.TimeStamp), asked}
-	return w.overrun(ctx, info)
+	return w.overrun(ctx, info, !w.out.behind && !w.out.lagged)
 }
 
 // overrun returns a *kv.ExpiredError if retention may have evicted messages after the last revision returned, or for a
-// re-list after its initial head. If the log evicts nothing, or the gap is too recent to have aged out, the missing
-// messages were only superseded. OpenRequest.OnGap can replace the error.
-func (w *watch) overrun(ctx context.Context, now *jetstream.StreamInfo) error {
+// re-list after its initial head. keptUp is as in kv.Delivery. OpenRequest.OnGap can replace the error.
+func (w *watch) overrun(ctx context.Context, now *jetstream.StreamInfo, keptUp bool) error {
 	if w.req.OnGap == kv.GapIgnored {
 		return nil
 	}
 	base := w.gapBase()
 	var err error = &kv.ExpiredError{Bucket: w.stream.Bucket, Cursor: kv.CursorAt(base.rev), First: now.State.FirstSeq}
-	if !protocol.LiveGapIsExpiry(w.risk.Possible(), base.rev, now.State.FirstSeq) ||
-		w.risk.TooYoung(base.nano, kvstream.Nanos(now.TimeStamp)) {
+	gap := w.risk.Gap(base.rev, base.nano)
+	startIsWhole := !protocol.LiveGapIsExpiry(w.risk.Possible(), base.rev, now.State.FirstSeq) ||
+		w.risk.OnlyOverwritten(gap, keptUp, w.stream.LogInfo(now))
+	if startIsWhole && !w.originEvicted(ctx, gap, now) {
 		err = w.src.checkPinned(ctx, now, kv.CursorAt(base.rev), base.nano)
 	}
 	if w.req.OnGap == kv.GapReported && errors.Is(err, kv.ErrCursorExpired) {

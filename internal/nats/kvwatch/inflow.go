@@ -34,6 +34,9 @@ type inflow struct {
 	late   bool // the last delivery arrived long after it was written, or predates the watch
 	lagged bool // a revision was skipped next to such a delivery, since the buffers were swapped
 
+	heard         int64     // the latest watermark of a mirror that may be pinned; see watch.watermark
+	originAskedAt time.Time // for that
+
 	firstPull    firstPull
 	drain        drainState
 	replica      replicaCheck

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/internal/nats/kvstream"
@@ -183,7 +184,7 @@ func (w *watch) checkConsumer(ctx context.Context, state jsclient.ConsumerState)
 	if w.relist || src.ignoresGaps(req, after) {
 		return after, nil
 	}
-	first := bucket.FirstForConsumer(req.After.Revision(), after.State.FirstSeq, state.Delivered.Stream)
+	first := eviction.FirstForConsumer(req.After.Revision(), after.State.FirstSeq, state.Delivered.Stream)
 	if !src.canResume(req, first, after) {
 		return nil, &kv.ExpiredError{Bucket: src.stream.Bucket, Cursor: req.After, First: first}
 	}
@@ -296,13 +297,14 @@ func (src *Source) checkResume(ctx context.Context, req kv.OpenRequest, info *je
 }
 
 func (src *Source) ignoresGaps(req kv.OpenRequest, info *jetstream.StreamInfo) bool {
-	return req.OnGap == kv.GapIgnored && src.stream.Retention(info).EvictsCurrentValues
+	return req.OnGap == kv.GapIgnored && eviction.Of(src.stream.Retention(info)).Evicts()
 }
 
-// canResume applies bucket.CanResume to a log that begins at first.
+// canResume applies eviction.CanResume to a log that begins at first.
 func (src *Source) canResume(req kv.OpenRequest, first uint64, info *jetstream.StreamInfo) bool {
-	log := kv.LogInfo{First: first, ServerTime: info.TimeStamp, Retention: src.stream.Retention(info)}
-	return bucket.CanResume(req, log)
+	log := src.stream.LogInfo(info)
+	log.First = first
+	return eviction.CanResume(req, log)
 }
 
 // mayReadAtOnce reports whether a number of reads by revision take one request each, and likely have small replies.
@@ -374,11 +376,16 @@ func (src *Source) newWatch(req kv.OpenRequest, info *jetstream.StreamInfo) *wat
 	}
 	w.risk.Reset(w.info.Retention)
 	_, w.exact = req.Scope.Filters()
-	start := mark{rev: req.After.Revision(), nano: bucket.WrittenAt(req)}
-	head := mark{rev: w.info.Last, nano: kvstream.Nanos(w.info.ServerTime)}
-	w.clock.Store(&serverClock{head.nano, now})
+	start := mark{rev: req.After.Revision(), nano: eviction.WrittenAt(req)}
+	w.clock.Store(&serverClock{kvstream.Nanos(info.TimeStamp), now})
+	w.in.last, w.out.returned = start, start
+	if w.relist { // it has missed nothing yet
+		w.in.heard = watermarkOf(info)
+	}
+	w.headNano = w.watermark(info)
+	head := mark{rev: w.info.Last, nano: w.headNano}
 	w.in.late = start.rev < head.rev
-	w.in.last, w.out.returned, w.out.reported.nano = start, start, head.nano
+	w.out.reported.nano = head.nano
 	if head.rev == start.rev {
 		w.out.returned.advance(head.rev, head.nano)
 	}

@@ -139,10 +139,10 @@ func (o *outflow) report(d *kv.Delivery) {
 }
 
 // watermarkInterval returns the time between the watermarks of an idle watch. A watch can resume past overwritten
-// messages only from a watermark younger than half of the age limit.
+// messages only from a watermark younger than half of the life of the log's messages.
 func (w *watch) watermarkInterval() time.Duration {
-	if limit := w.risk.AgeLimit(); limit > 0 {
-		return min(watermarkEvery, limit/8)
+	if life := w.risk.Floor().Life; life > 0 {
+		return min(watermarkEvery, life/8)
 	}
 	return watermarkEvery
 }

@@ -39,7 +39,7 @@ const (
 // probeResult holds the log's head, the consumer's position and the log's bounds, read in that order.
 type probeResult struct {
 	head     uint64
-	headNano int64 // server time when head was read, or 0 if unknown
+	headNano int64 // the watermark of head, or 0 if unknown
 	jsapi.Position
 	idle   bool                  // the consumer had nothing more to deliver
 	bounds *jetstream.StreamInfo // nil when the head needs no guard
@@ -124,7 +124,7 @@ func (w *watch) probeInterval() time.Duration {
 func (w *watch) offer(info *jetstream.StreamInfo) {
 	if info.Created.UnixNano() == w.createdNano {
 		w.noteSettings(info)
-		w.offerHead(&mark{rev: info.State.LastSeq, nano: kvstream.Nanos(info.TimeStamp)})
+		w.offerHead(&mark{rev: info.State.LastSeq, nano: w.watermark(info)})
 	}
 }
 
@@ -189,7 +189,7 @@ func (w *watch) ask(ctx context.Context, c *probeResult, reconnected bool) (err 
 		if err != nil {
 			return err
 		}
-		c.head, c.headNano = info.State.LastSeq, kvstream.Nanos(info.TimeStamp)
+		c.head, c.headNano = info.State.LastSeq, w.watermark(info)
 	}
 	if c.Position, err = w.awaitPosition(ctx, c.head, reconnected); err != nil {
 		return err
@@ -333,7 +333,7 @@ func (w *watch) applyProbe(ctx context.Context) error {
 		return nil
 	}
 	if c.bounds != nil { // the revisions up to the head are a gap like any other
-		if err := w.overrun(ctx, c.bounds); err != nil {
+		if err := w.overrun(ctx, c.bounds, w.keptUp()); err != nil {
 			return err
 		}
 	}
@@ -357,6 +357,13 @@ func (w *watch) takeProbeResult() *probeResult {
 	return c
 }
 
+// keptUp reports whether the revisions that a probe has passed were skipped without a lag or an interruption.
+func (w *watch) keptUp() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return !w.in.late && !w.in.behind && w.in.cutAt.IsZero()
+}
+
 // reportCut marks a frontier as behind if pulling was interrupted. Only a probe that ended after the interruption clears it.
 func (w *watch) reportCut(probedAt time.Time) {
 	w.mu.Lock()
@@ -371,7 +378,10 @@ func (w *watch) reportCut(probedAt time.Time) {
 func (w *watch) probeEvery() time.Duration {
 	every := cmp.Or(w.src.cfg.ProbeEvery, 5*time.Second)
 	if w.stream.API.Reach.IsReplicated() { // another replica can take over, so look for failures more often
-		return every / 2
+		every /= 2
+	}
+	if w.req.OnGap == kv.GapReported { // a watermark that is older than half of the max age excuses no gap
+		every = min(every, max(w.risk.MaxAge()/4, time.Second))
 	}
 	return every
 }

@@ -39,8 +39,9 @@ type Source struct {
 
 	watches sync.Map // the open ones, as keys
 	// watched is set once a watch has begun to open.
-	watched atomic.Bool
-	idle    idleMirror
+	watched     atomic.Bool
+	idle        idleMirror
+	originReads originReads
 	// stalledOn names the server of a consumer that has stalled, until the next consumer is created.
 	stalledOn atomic.Pointer[string]
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/internal/nats/kvstream"
 	"github.com/typedfold/fold/internal/nats/pullbudget"
@@ -62,7 +63,8 @@ type watch struct {
 	req         kv.OpenRequest
 	info        kv.LogInfo
 	createdNano int64
-	exact       bool // the server's filter matches exactly the scope
+	headNano    int64 // the watermark of info.Last
+	exact       bool  // the server's filter matches exactly the scope
 	relist      bool
 	listing     bool // a re-list without live updates
 	consumer    string
@@ -73,7 +75,7 @@ type watch struct {
 
 	// Safe for any goroutine.
 	puller         *pullbudget.Puller
-	risk           bucket.EvictionRisk
+	risk           eviction.Risk
 	nodes          atomic.Int64                // the log's consumers, as last read
 	offered        atomic.Pointer[mark]        // the log's head, as another caller read it
 	clock          atomic.Pointer[serverClock] // as last read

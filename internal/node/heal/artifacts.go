@@ -26,7 +26,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/internal/natsperm"
@@ -189,7 +189,7 @@ func (a *Artifacts) newest(ctx context.Context, s *series, log int64) (newest, e
 
 // restores reports whether a fold at a revision of the log can restore the artifact.
 func (n newest) restores(revision uint64, log kv.LogInfo) bool {
-	bounds := bucket.BoundsAfter(n.resume.After, n.resume.Known, log)
+	bounds := eviction.BoundsAfter(n.resume.After, n.resume.Known, log)
 	return protocol.RestoreAllowed(n.at, protocol.Position{Revision: revision}, bounds)
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/typedfold/fold/internal/capability"
+	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/internal/fold/condition"
 	"github.com/typedfold/fold/internal/fold/failure"
 	"github.com/typedfold/fold/internal/fold/task"
@@ -370,7 +371,8 @@ func due(n newest, own role, info kv.LogInfo) bool {
 	}
 	age := time.Since(n.created).Abs()
 	turnover := protocol.Turnover{MaxAge: info.Retention.MaxAge.Nanoseconds()}
-	if info.Retention.AgeLimit == 0 && info.Retention.EvictsCurrentValues && info.First > 1 { // perhaps by size
+	policy := eviction.Of(info.Retention)
+	if policy.AgeLimit() == 0 && policy.Evicts() && info.First > 1 { // perhaps by size
 		turnover.Revisions, turnover.Over = info.Last-n.at.Revision, age.Nanoseconds()
 	}
 	bounds := protocol.LogBounds{First: info.First, Last: info.Last}

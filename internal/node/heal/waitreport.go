@@ -4,7 +4,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/internal/fold/failure"
 	"github.com/typedfold/fold/runtime/artifact/transport"
 	"github.com/typedfold/fold/runtime/kv"
@@ -69,7 +69,7 @@ func (n newest) whyNotRestores(revision uint64, log kv.LogInfo) error {
 		return errors.New("there is no artifact")
 	case n.at.Log != transport.End(log).Log || n.at.Revision > log.Last:
 		return fmt.Errorf("artifact %s is from before the bucket was re-created or restored", n.name)
-	case !bucket.CanResume(n.resume, log):
+	case !eviction.ArtifactResumes(n.resume.After, n.resume.Known, log):
 		return n.expired(log)
 	}
 	return fmt.Errorf("artifact %s is not ahead of this node's revision %d", n.name, revision)
@@ -102,16 +102,16 @@ func (e expiringError) Unwrap() error { return failure.ErrExportsExpire }
 
 func (e expiringError) Hint() string {
 	const waits = "the node waits, since it would lack evicted rows; "
-	switch r := e.newest.retention; {
-	case r.EvictsByLimit:
-		return waits + "with a size limit, a rewritten row can't be told from an evicted one: " +
-			"write a row that is not rewritten, or raise the limit if the bucket is full"
-	case r.EvictsInside:
+	switch p := eviction.Of(e.newest.retention); {
+	case p.BySize():
+		return waits + "the bucket may have been full: raise its size limit, give it a maximum value size, " +
+			"or write a row that is not rewritten"
+	case p.ByTTL():
 		return waits + "with TTLs, a rewritten row can't be told from an evicted one: " +
 			"write a row that is not rewritten, or set Config.NATS.NoTTLs on every node if no row has a TTL"
-	case r.AgeLimit > 0:
+	case p.AgeLimit() > 0:
 		return waits + fmt.Sprintf("raise the bucket's max_age of %v, "+
-			"since an export and a download must take less than half of it", r.AgeLimit)
+			"since an export and a download must take less than half of it", p.AgeLimit())
 	}
 	return waits + "write a row that is not rewritten, so that the bucket's first revision stays before an artifact"
 }

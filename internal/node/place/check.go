@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
@@ -72,7 +73,7 @@ func (l Log) evicted(o origin, info kv.LogInfo) bool {
 	if l.Stream {
 		return info.First > 1
 	}
-	return protocol.ListingTruth(info.Retention.Protocol(), o.Evicted) != protocol.TruthYes
+	return !eviction.Of(info.Retention).Remembering(kv.Cursor{SeenEvicting: o.Evicted}).ListsAllRows()
 }
 
 // connectTime is how long a connection that was made just before Open may take to come up.

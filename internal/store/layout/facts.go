@@ -11,6 +11,8 @@ import (
 )
 
 const (
+	// MetaFloor holds kv.LogIdentity.Floor, unless that is zero. Older releases refuse a longer identity record.
+	MetaFloor = "floor"
 	// MetaLoading holds the revision at which the store's first load ends, in decimal, until it has.
 	MetaLoading = "loading"
 	// MetaSettled holds the settled revision, in decimal, while that is below the cursor.
@@ -62,6 +64,7 @@ func ReadFacts(g store.Getter, cursor kv.Cursor) (_ Facts, err error) {
 	if settled, ok := r.revision(MetaSettled); ok {
 		f.Settled = min(f.Settled, settled)
 	}
+	f.Log.Floor = parseFloor(r.bytes(MetaFloor))
 	f.Mirror = r.bytes(store.MetaMirror) != nil
 	f.Transient = string(r.bytes(MetaTransient)) == TransientAt(cursor.Revision())
 	return f, r.err

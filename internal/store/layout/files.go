@@ -56,6 +56,8 @@ const (
 	emptyName = "empty"
 	// consumerName holds the name of the store's last consumer.
 	consumerName = "consumer"
+	// watermarkName holds a recent watermark of the store's log.
+	watermarkName = "watermark"
 )
 
 // Handling is a set of things that happen to a file.
@@ -106,6 +108,7 @@ var files = []file{
 	named(DamageFile, Copied|CopiedIfDamaged|MovedHome|SetAside),
 	named(AdoptionFile, MovedHome|SetAside),
 	named(consumerName, MovedHome),
+	named(watermarkName, Copied|MovedHome|SetAside),
 	named(StartingFile, MovedHome),
 	named(RenderFile, Copied|MovedHome),
 	named(MirrorFile, Copied|MovedHome),

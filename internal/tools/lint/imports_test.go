@@ -30,8 +30,8 @@ const validateTest = "runtime/foldvalidate/internal/validatetest"
 var layers = [][]string{
 	{"gen", "internal/sys", "internal/nats/pace", "internal/nats/outage", "runtime/protocol", "runtime/keyenc"},
 	{"runtime/kv", "runtime/schema", "internal/fold/task", "internal/fold/failure"},
-	{"runtime/kv/kvtest", "runtime/lease", "internal/machine", "internal/bucket", "internal/fold/bulk",
-		"internal/fold/trim", "internal/fold/settle", "internal/fold/parting"},
+	{"runtime/kv/kvtest", "runtime/lease", "internal/machine", "internal/bucket", "internal/eviction",
+		"internal/fold/bulk", "internal/fold/trim", "internal/fold/settle", "internal/fold/parting"},
 	{"internal/nats", "internal/natsperm", "runtime/natskv"},
 	{"internal/nova", "client", "server"},
 	{"runtime/store", "internal/store", "internal/capability"},

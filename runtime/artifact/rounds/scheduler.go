@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/sys/jitter"
 	"github.com/typedfold/fold/runtime/artifact/transport"
@@ -238,13 +238,11 @@ func (s *Scheduler) forecast(out *Outlook, log protocol.LogBounds, t protocol.Tu
 // youngUntil returns when the newest artifact expires, if overwrites have moved the log's first revision past it.
 func (s *Scheduler) youngUntil() (until time.Time, ok bool) {
 	m := &s.newest.Manifest
-	resume := kv.OpenRequest{After: m.Cursor, Known: m.Log}
-
 	hasGap := s.has && s.ofThisLog() && !protocol.ResumeWindowOK(m.Rank(), s.info.First)
-	if !hasGap || !bucket.CanResume(resume, s.info) {
+	if !hasGap || !eviction.ArtifactResumes(m.Cursor, m.Log, s.info) {
 		return time.Time{}, false
 	}
-	return bucket.YoungUntil(resume, s.info.Retention), true
+	return eviction.YoungUntil(m.Cursor, m.Log, s.info.Retention)
 }
 
 func (s *Scheduler) emit(out Outlook, risk bool) {

@@ -4,6 +4,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/artifact/transport"
 	"github.com/typedfold/fold/runtime/kv"
@@ -62,9 +63,9 @@ func (l *logSamples) add(i kv.LogInfo) {
 // a log that evicts only by age, that is its age limit. Any other evicting log, once full, loses
 // revisions at the write rate, or faster through an unreported age limit; the larger rate is used.
 func (l *logSamples) turnover(r kv.Retention) protocol.Turnover {
-	switch {
-	case r.AgeLimit > 0:
-		return protocol.Turnover{MaxAge: r.AgeLimit.Nanoseconds()}
+	switch limit := eviction.Of(r).AgeLimit(); {
+	case limit > 0:
+		return protocol.Turnover{MaxAge: limit.Nanoseconds()}
 	case !evicts(r) || len(l.all) < 2:
 		return protocol.Turnover{MaxAge: r.MaxAge.Nanoseconds()}
 	}
@@ -109,7 +110,7 @@ func (l *logSamples) room(i kv.LogInfo) uint64 {
 func ceilDiv(a, b uint64) uint64 { return a/b + min(a%b, 1) }
 
 // evicts reports whether a restore may be the only way to repair a fold of the log.
-func evicts(r kv.Retention) bool { return r.EvictsCurrentValues || r.Unknown }
+func evicts(r kv.Retention) bool { return !eviction.Of(r).NeverEvicts() }
 
 // completeAt returns a time up to which the artifact has all writes: that of its last message, or of the
 // latest sample at or before its cursor. Without either it returns the export time, which is too

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -81,7 +81,7 @@ func (t *Transport) importIfFit(ctx context.Context, m artifact.Manifest, dest s
 // unfit returns the reason why a new fold cannot resume from the artifact, or "".
 func unfit(m *artifact.Manifest, info kv.LogInfo) string {
 	at := positionOf(m)
-	log := bucket.BoundsAfter(m.Cursor, m.Log, info)
+	log := eviction.BoundsAfter(m.Cursor, m.Log, info)
 	switch {
 	case protocol.RestoreAllowed(at, protocol.Position{}, log):
 		return ""

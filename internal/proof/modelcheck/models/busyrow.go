@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/internal/proof/modelcheck"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -109,7 +109,7 @@ func (s busyState) usable(forge func(busyState, *busySeen)) bool {
 	}
 	forge(s, &seen)
 
-	bounds := bucket.BoundsAfter(seen.cursor, seen.known, seen.log)
+	bounds := eviction.BoundsAfter(seen.cursor, seen.known, seen.log)
 	return protocol.RestoreAllowed(protocol.Position{Revision: uint64(s.cursor)}, protocol.Position{}, bounds)
 }
 

@@ -1,0 +1,124 @@
+package eviction
+
+import (
+	"math"
+	"time"
+
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
+)
+
+// This file decides whether the start of a log was only overwritten. Take a bucket whose other rows were evicted:
+//
+//	revision 7   beat = 1    ◄ a cursor; overwritten
+//	revision 8   beat = 2    overwritten
+//	revision 9   beat = 3    the bucket's first revision
+//
+// The first revision is past the cursor, as it would be if revision 8 had been evicted. Two proofs show the difference.
+// If revision 7 is young, revision 8 can't have aged out. And if the bucket can't have been full since, revision 8
+// wasn't evicted by size. A log that has both limits needs both proofs.
+
+// Unlimited stands for a limit of a kv.Floor that the log does not have.
+const Unlimited = math.MaxInt64
+
+// ShortestTTL is the lowest TTL that the server accepts.
+const ShortestTTL = time.Second
+
+// Floor returns what the log retains at least. It is zero if the log evicts nothing, or promises nothing.
+func (p Policy) Floor() kv.Floor {
+	floor := kv.Floor{Life: Unlimited, Bytes: Unlimited, Messages: Unlimited}
+	switch {
+	case p.r.Floor != kv.Floor{}:
+		return p.r.Floor
+	case p.BySize(): // at a size that the adapter does not report
+		return kv.Floor{}
+	case p.ByTTL():
+		floor.Life = ShortestTTL
+	case p.AgeLimit() > 0:
+		floor.Life = p.AgeLimit()
+	default:
+		return kv.Floor{}
+	}
+
+	if p.ByAge() {
+		floor.Life = min(floor.Life, p.r.MaxAge)
+	}
+	return floor
+}
+
+// Lowest returns what both floors promise.
+func Lowest(a, b kv.Floor) kv.Floor {
+	return kv.Floor{Life: min(a.Life, b.Life), Bytes: min(a.Bytes, b.Bytes), Messages: min(a.Messages, b.Messages)}
+}
+
+// Gap describes the revisions after a cursor, as far as a log no longer has them.
+type Gap struct {
+	// After is the cursor's revision.
+	After uint64
+	// WrittenAt is a server time before which nothing after it was written, in Unix nanoseconds, or 0 if unknown.
+	WrittenAt int64
+	// Floor is the lowest that the log has had since. Otherwise raising a limit would hide what it has evicted.
+	Floor kv.Floor
+}
+
+// OnlyOverwritten reports whether the log has evicted nothing after the gap's cursor. For a mirror, that holds only of
+// what it has copied.
+func (g Gap) OnlyOverwritten(log kv.LogInfo) bool {
+	g.Floor = Lowest(g.Floor, Of(log.Retention).Floor())
+	return g.Young(unixNano(log.ServerTime)) && g.neverFull(log)
+}
+
+// Young reports whether nothing in the gap can have expired by the server time now.
+func (g Gap) Young(now int64) bool {
+	life := g.Floor.Life.Nanoseconds()
+	age := protocol.GapAge{AgeOnly: true, MaxAge: life, Noted: life, WrittenAt: g.WrittenAt, Now: now}
+	return life == Unlimited || protocol.GapHoldsNoEviction(age)
+}
+
+// neverFull reports whether a log can't have evicted by size in a young gap.
+//
+// The oldest message is evicted first. So after such an eviction the log held only messages from after the cursor, and
+// was less than one message short of full. Each of those is still there, or was overwritten. The log was therefore never
+// full, if it would not be even with the largest message in the place of each overwritten one.
+func (g Gap) neverFull(log kv.LogInfo) bool {
+	if !hasSizeLimit(g.Floor) {
+		return true
+	}
+	written := log.Last - min(g.After, log.Last)
+	if log.Messages == 0 || log.Messages > written { // an overwrite leaves a message, and this log has no older one
+		return false
+	}
+
+	overwritten := written - log.Messages
+	heldAtMost := written
+	if !log.Retention.History { // each overwritten message has left one of the present ones in its place
+		overwritten = min(overwritten, log.Messages)
+		heldAtMost = log.Messages
+	}
+	return heldAtMost < g.Floor.Messages && fits(log.Bytes, overwritten+1, log.Largest, g.Floor.Bytes)
+}
+
+// TooFewToFill reports whether the revisions after the cursor can't fill a log, whatever their size. That holds of a
+// mirror's origin too, if the mirror is connected and has the origin's limits.
+func (g Gap) TooFewToFill(log kv.LogInfo) bool {
+	floor := Lowest(g.Floor, Of(log.Retention).Floor())
+	written := log.Last - min(g.After, log.Last) + log.Lag
+	return written < floor.Messages && fits(0, written+1, log.Largest, floor.Bytes)
+}
+
+func hasSizeLimit(f kv.Floor) bool { return f.Bytes != Unlimited || f.Messages != Unlimited }
+
+// fits reports whether some bytes, and a number of messages of one size, are within a limit. A size of 0 is unknown.
+func fits(bytes, messages, size, limit uint64) bool {
+	if limit == Unlimited {
+		return true
+	}
+	return size != 0 && bytes <= limit && messages <= (limit-bytes)/size
+}
+
+// NeverFull reports whether the state of a log shows that it has never evicted by size.
+// It assumes that no limit was raised, and that no message has expired.
+func NeverFull(log kv.LogInfo) bool {
+	g := Gap{Floor: Of(log.Retention).Floor()}
+	return g.neverFull(log)
+}

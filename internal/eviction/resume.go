@@ -1,0 +1,118 @@
+package eviction
+
+import (
+	"time"
+
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
+)
+
+// CanResume reports whether a watch that is opened with req skips only overwritten values at the start of the log.
+// It does not compare the log's identity, and does not see behind a message that pins the first revision.
+func CanResume(req kv.OpenRequest, log kv.LogInfo) bool {
+	reopen := protocol.Reopen{
+		Cursor: req.After.Revision(), First: log.First,
+		Evicts: Of(log.Retention).Evicts(), Lost: req.Lost.Nanoseconds(),
+	}
+	return protocol.ReopenIsWhole(reopen) || gapAfter(req).OnlyOverwritten(log)
+}
+
+func gapAfter(req kv.OpenRequest) Gap {
+	floor := req.Known.Floor
+	if limit := time.Duration(req.Known.AgeLimit); limit > 0 {
+		floor = kv.Floor{Life: limit, Bytes: Unlimited, Messages: Unlimited}
+	}
+	return Gap{After: req.After.Revision(), WrittenAt: WrittenAt(req), Floor: floor}
+}
+
+// Noted returns a log's identity with the limits of the reading at which a watch opens.
+func Noted(id kv.LogIdentity, r kv.Retention) kv.LogIdentity {
+	id.AgeLimit = r.AgeLimit.Nanoseconds()
+	id.Floor = r.Floor
+	return id
+}
+
+// Lowered returns a log's identity with the limits of a later reading, where those are lower.
+func Lowered(id kv.LogIdentity, r kv.Retention) kv.LogIdentity {
+	id.Floor = Lowest(gapAfter(kv.OpenRequest{Known: id}).Floor, Of(r).Floor())
+	id.AgeLimit = min(id.AgeLimit, r.AgeLimit.Nanoseconds())
+	if id.AgeLimit > 0 { // it says the same
+		id.Floor = kv.Floor{}
+	}
+	return id
+}
+
+// ArtifactResumes is CanResume for the watch after an artifact with this cursor and identity.
+func ArtifactResumes(cursor kv.Cursor, known kv.LogIdentity, log kv.LogInfo) bool {
+	return CanResume(afterArtifact(cursor, known, log.Retention), log)
+}
+
+// afterArtifact returns the request for that watch. A manifest has no floor, so the log's present one counts until a
+// restore has read that of the artifact's store.
+func afterArtifact(cursor kv.Cursor, known kv.LogIdentity, r kv.Retention) kv.OpenRequest {
+	if known.Floor == (kv.Floor{}) {
+		known.Floor = r.Floor
+	}
+	return kv.OpenRequest{After: cursor, Known: known}
+}
+
+// BoundsAfter returns the bounds against which an artifact with this cursor and identity is checked. If a watch can
+// resume after the cursor, they begin no later than that watch.
+func BoundsAfter(cursor kv.Cursor, known kv.LogIdentity, log kv.LogInfo) protocol.LogBounds {
+	bounds := protocol.LogBounds{Log: unixNano(log.Created), First: log.First, Last: log.Last}
+
+	hasGap := !protocol.ResumeWindowOK(cursor.Revision(), log.First)
+	if hasGap && ArtifactResumes(cursor, known, log) {
+		bounds.First = cursor.Revision() + 1
+	}
+	return bounds
+}
+
+// YoungUntil returns the server time up to which ArtifactResumes takes a gap for overwritten values. It has a meaning
+// only while that does so. ok is false if time does not matter.
+func YoungUntil(cursor kv.Cursor, known kv.LogIdentity, r kv.Retention) (_ time.Time, ok bool) {
+	g := gapAfter(afterArtifact(cursor, known, r))
+	life := min(g.Floor.Life, Of(r).Floor().Life)
+	if life == Unlimited {
+		return time.Time{}, false
+	}
+	return time.Unix(0, g.WrittenAt).Add(life / 2), true
+}
+
+// FirstForConsumer returns the first revision of a log as a new consumer after cursor finds it. first is from the
+// stream's state, and delivered from the consumer's. The server silently starts a consumer past removed messages, which
+// first may not show yet.
+func FirstForConsumer(cursor, first, delivered uint64) uint64 {
+	if protocol.ConsumerStartsAt(cursor, delivered) {
+		return first
+	}
+	return max(first, delivered+1)
+}
+
+// WrittenAt returns a server time before which nothing after the cursor was written: the later of the watermark and
+// the time of the cursor's message. It falls back to the last sample up to the cursor, a weaker bound, and then to 0.
+func WrittenAt(req kv.OpenRequest) int64 {
+	at := unixNano(req.After.Written())
+	if req.Stood.Revision == req.After.Revision() {
+		at = max(at, req.Stood.UnixNano)
+	}
+	if at != 0 {
+		return at
+	}
+
+	var last kv.Sample
+	for _, s := range req.Known.Samples {
+		if s.Revision <= req.After.Revision() && s.Revision > last.Revision {
+			last = s
+		}
+	}
+	return last.UnixNano
+}
+
+// unixNano returns 0 for the zero time.
+func unixNano(t time.Time) int64 {
+	if t.IsZero() {
+		return 0
+	}
+	return t.UnixNano()
+}

@@ -1,0 +1,71 @@
+package follower
+
+import (
+	"context"
+	"time"
+
+	"github.com/typedfold/fold/internal/eviction"
+	"github.com/typedfold/fold/internal/store/layout"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// This file keeps a watch's watermark for the next process. Take a bucket with a max age of a day:
+//
+//	revision 7   a = 1    ◄ the cursor; two days then pass without a write, and the node restarts
+//	revision 8   b = 1    overwritten during the restart
+//	revision 9   b = 2
+//
+// The cursor has only the time of revision 7, by which revision 8 could have aged out. The watermark shows that it was
+// written after the last process had ended.
+
+const (
+	// watermarksPerMaxAge is how often an idle fold saves its watermark within one max age.
+	watermarksPerMaxAge = 8
+	// lastWatermarkWait bounds the request with which a fold renews its watermark as it closes.
+	lastWatermarkWait = 250 * time.Millisecond
+)
+
+// needsWatermark reports whether the age of a gap decides if the fold has lost rows.
+func (f *Follower) needsWatermark(r *reading) bool {
+	return f.cfg.Store != nil && !f.cfg.Tables.Mirror && r.policy().Bounded()
+}
+
+// saveWatermark saves the watermark of a delivery without updates, if the last one is old.
+func (f *Follower) saveWatermark(ow *openWatch) {
+	maxAge := f.log.risk.MaxAge()
+	isDue := maxAge != eviction.Unlimited && ow.watermark.UnixNano-ow.savedAt >= maxAge.Nanoseconds()/watermarksPerMaxAge
+	if isDue && f.needsWatermark(ow.reading) {
+		ow.savedAt = ow.watermark.UnixNano
+		layout.SaveWatermark(f.cfg.Store, ow.reading.info.Created.UnixNano(), ow.watermark)
+	}
+}
+
+// saveLastWatermark saves a fresh watermark as the fold closes, if a TTL can end before an idle watch renews its own.
+func (f *Follower) saveLastWatermark() {
+	latest := f.log.latest.Load()
+	shortLived := f.log.risk.Floor().Life < time.Minute && latest.policy().ByTTL()
+	if !shortLived || !f.needsWatermark(latest) || latest.info.Mirror || f.draft.WatchErr != nil {
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(context.Background(), lastWatermarkWait)
+	defer cancel()
+	info, err := f.cfg.Watcher.Info(ctx)
+	if err == nil && info.Last == f.draft.Cursor.Revision() && !info.ServerTime.IsZero() {
+		mark := kv.Watermark{Revision: info.Last, UnixNano: info.ServerTime.UnixNano()}
+		layout.SaveWatermark(f.cfg.Store, info.Created.UnixNano(), mark)
+	}
+}
+
+// gapIsYoung reports whether no TTL can have ended among the messages that the watch has just skipped. before is
+// ow.gaps as it was before that delivery.
+func (f *Follower) gapIsYoung(ow *openWatch, before *gapDetector) bool {
+	writtenAt := before.lastNano
+	if ow.watermark.Revision < before.next { // it can be ahead of updates that were held back
+		writtenAt = max(writtenAt, ow.watermark.UnixNano)
+	}
+
+	opened := ow.reading
+	now := opened.info.ServerTime.Add(time.Since(opened.at))
+	return !opened.info.ServerTime.IsZero() && f.log.risk.Gap(0, writtenAt).Young(now.UnixNano())
+}

@@ -1,0 +1,156 @@
+package kvwatch
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/eviction"
+	"github.com/typedfold/fold/internal/nats/kvstream"
+	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
+)
+
+// This file judges the gaps of a mirror. Take one that is cut off from a bucket that evicts:
+//
+//	revision 7   a = 1       ◄ the mirror's last revision, and the cursor
+//	revision 8   delete a    evicted at the origin before the link is back
+//	revision 9   b = 1       copied next
+//
+// The mirror skips revision 8, as it would one that was overwritten. Its own state hides the loss twice. Its clock
+// shows that 7 was the last revision a moment ago, so the gap looks young. And it may still have revision 7, which in any
+// other log proves that nothing later was evicted by size.
+//
+// So a mirror's watermark is the time at which it last heard from its origin. And under a size limit, the origin is asked
+// about a gap that may come from an outage.
+
+// inContact is the age up to which a watermark shows that a mirror has had no outage since.
+const inContact = 3 * time.Second
+
+// watermarkOf returns a time before which nothing after the log's head was written, or 0 if that is unknown. An origin
+// sends its mirrors a heartbeat every second.
+func watermarkOf(info *jetstream.StreamInfo) int64 {
+	if info.Config.Mirror == nil || info.TimeStamp.IsZero() {
+		return kvstream.Nanos(info.TimeStamp)
+	}
+	if m := info.Mirror; m != nil && m.Active >= 0 && m.Lag == 0 {
+		return kvstream.Nanos(info.TimeStamp.Add(-m.Active))
+	}
+	return 0
+}
+
+// watermark is watermarkOf for the log of an open watch.
+//
+// If a fence record pins the origin's first revision, a mirror that comes back does not skip what was evicted until the
+// next write arrives. Until then it looks current. So after an outage of half of the max age, the watermark waits for
+// the origin to confirm that it ends where the mirror does.
+func (w *watch) watermark(info *jetstream.StreamInfo) int64 {
+	heard, c := watermarkOf(info), &info.Config
+	mayBePinned := c.Mirror != nil && c.MaxAge > 0 && c.AllowMsgTTL
+	if !mayBePinned || heard == 0 {
+		return heard
+	}
+
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if heard-max(w.in.heard, w.in.last.nano) <= c.MaxAge.Nanoseconds()/2 {
+		w.in.heard = heard
+		return heard
+	}
+
+	mayAsk := w.background != nil && w.in.lost == nil && time.Since(w.in.originAskedAt) >= originPauseFirst
+	if mayAsk {
+		w.in.originAskedAt = time.Now()
+		w.workers.Go(func() { w.confirmEnd(info, heard) })
+	}
+	return 0
+}
+
+// confirmEnd lets the watermark advance again if the origin has no later revision than the mirror. A node that may not
+// ask has only the mirror's word.
+func (w *watch) confirmEnd(info *jetstream.StreamInfo, heard int64) {
+	origin, ok := w.src.readOrigin(w.background, info)
+	if ok && origin.Last > info.State.LastSeq {
+		return
+	}
+
+	w.mu.Lock()
+	w.in.heard = max(w.in.heard, heard)
+	w.mu.Unlock()
+	w.offerHead(&mark{rev: info.State.LastSeq, nano: heard})
+}
+
+// originEvicted reports whether the origin of a mirror may have evicted by size in a gap that the mirror's own state
+// excuses. It belongs to the reader.
+func (w *watch) originEvicted(ctx context.Context, gap eviction.Gap, info *jetstream.StreamInfo) bool {
+	log := w.stream.LogInfo(info)
+	if !log.Mirror || !eviction.Of(log.Retention).BySize() || log.Last <= max(gap.After, w.gaps.originKept) {
+		return false
+	}
+
+	hadNoOutage := log.Lag == 0 && log.ServerTime.Sub(time.Unix(0, gap.WrittenAt)) <= inContact
+	if log.Connected && (hadNoOutage || gap.TooFewToFill(log)) {
+		return false
+	}
+
+	origin, ok := w.src.readOrigin(ctx, info)
+	if !ok { // an older message is the best sign that is left
+		return !protocol.ResumeWindowOK(gap.After, log.First)
+	}
+
+	gap.Floor.Life = eviction.Unlimited // the mirror's own state has shown that nothing has expired
+	origin.Retention.Floor.Life = eviction.Unlimited
+	kept := !eviction.Of(origin.Retention).BySize() || protocol.ResumeWindowOK(gap.After, origin.First) ||
+		gap.OnlyOverwritten(origin)
+	if kept {
+		w.gaps.originKept = log.Last
+	}
+	return !kept
+}
+
+// originReads pauses the reads of an origin after one has failed, as all do if the node lacks the permission.
+type originReads struct {
+	mu       sync.Mutex
+	origin   *Source
+	failures int
+	next     time.Time
+}
+
+// readOrigin returns the state of a mirror's origin, or false if that can't be read now. It sends no request for a
+// mirror that has been cut off for a while.
+func (src *Source) readOrigin(ctx context.Context, mirror *jetstream.StreamInfo) (kv.LogInfo, bool) {
+	r := &src.originReads
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if time.Now().Before(r.next) || !src.stream.LogInfo(mirror).Connected {
+		return kv.LogInfo{}, false
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, originWait)
+	defer cancel()
+	info, err := r.read(ctx, src.bucket, mirror.Config.Mirror)
+	if err != nil {
+		r.next = time.Now().Add(backoff.Shorten(backoff.Double(originPauseFirst, r.failures, originPauseLast)))
+		r.failures++
+		return kv.LogInfo{}, false
+	}
+
+	r.failures = 0
+	return r.origin.stream.LogInfo(info), true
+}
+
+func (r *originReads) read(
+	ctx context.Context, b Bucket, mirror *jetstream.StreamSource,
+) (*jetstream.StreamInfo, error) {
+	if r.origin == nil {
+		origin, err := b.OpenOrigin(ctx, mirror)
+		if err != nil {
+			return nil, err
+		}
+		r.origin = origin
+	}
+	return r.origin.stream.API.StreamInfo(ctx, r.origin.stream.Name)
+}

@@ -112,7 +112,7 @@ type applying struct {
 	result *applyResult
 	// evicted is true if the bucket may have evicted rows before the plan read them.
 	evicted bool
-	// notUndone is the error with which an undo ends, after its writes, if it can't take back every change.
+	// notUndone is the error with which an undo or its dry run ends, if it can't take back every change.
 	notUndone error
 }
 
@@ -159,7 +159,8 @@ func (p *program) apply(ctx context.Context, f *applyFlags, prog *progress) erro
 
 	a.result = a.describe()
 	a.noteIncompleteUndos()
-	if err = a.carryOut(ctx); err == nil && !f.dryRun {
+	err = a.carryOut(ctx)
+	if showsChanges := f.dryRun && a.result.differs(); err == nil && !showsChanges {
 		err = a.notUndone
 	}
 	return a.report(err)

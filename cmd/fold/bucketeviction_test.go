@@ -1,6 +1,7 @@
 package main
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/typedfold/fold/internal/testkit/natstest"
@@ -49,4 +50,21 @@ func TestBucketAdvisesOnTTLsAndARaisedMaxAge(t *testing.T) {
 	d.expect(0, "create edge --with none --ttls --max-age 1h", "ON_AGE_OUT_DROP")
 	d.expect(1, "check edge --max-age 2h", "export again")
 	d.expect(0, "check edge --fix --max-age 2h", "export again")
+}
+
+func TestBucketAdvisesAMaximumValueSize(t *testing.T) {
+	t.Parallel()
+	d := newDesk(t, natstest.New(t).URL())
+	const advice = "--max-value-size"
+
+	d.expect(0, "create edge --with none --max-bytes 10MiB --discard old")
+	d.expect(0, "check edge", "more than 8 keys", advice)
+	d.expect(0, "check edge --fix --max-value-size 16KiB", "fixed:")
+
+	d.expect(0, "create keeps --with none --max-bytes 10MiB")
+	for _, name := range []string{"edge", "keeps"} {
+		if out := d.expect(0, "check "+name); strings.Contains(out, advice) {
+			t.Errorf("bucket %s got the advice, want none:\n%s", name, out)
+		}
+	}
 }

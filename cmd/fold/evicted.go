@@ -3,7 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
-	"strconv"
+	"slices"
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/eviction"
@@ -28,55 +28,12 @@ func mayBeKept(t *schema.Table, last kv.Op, evicted bool) bool {
 	return hasKeptRows(t) && (last == kv.OpAgedOut || (last == 0 && evicted))
 }
 
-// evictionLimits are the settings under which a bucket removes its oldest values.
-type evictionLimits struct {
-	hasMaxAge       bool
-	bytes, messages uint64 // 0 for no limit
-}
-
-// limitsOf returns the limits of a bucket from serverFlags.bind, without a request. Since bind asks for no limits,
-// each one is among the bucket's differences.
-func limitsOf(b *natskv.Bucket) evictionLimits {
-	have := map[string]string{}
-	for _, d := range b.Differences() {
-		have[d.Setting] = d.Have
-	}
-
-	limits := evictionLimits{hasMaxAge: have["MaxAge"] != ""}
-	if discardsOld := have["Discard"] != ""; discardsOld {
-		limits.bytes, _ = strconv.ParseUint(have["MaxBytes"], 10, 64) // 0 if absent
-		limits.messages, _ = strconv.ParseUint(have["MaxMessages"], 10, 64)
-	}
-	return limits
-}
-
-// shrinkFactor is how far a bucket is assumed to shrink at most, through deletes, after it has been full.
-const shrinkFactor = 10
-
-// reached reports whether the log may have reached a limit. NATS does not record why a message is gone, so only the
-// log's age and size tell evictions from overwrites.
-func (l evictionLimits) reached(log kv.LogInfo) bool {
-	switch {
-	case log.Retention.Complete:
-		return false
-	case log.Messages == 0: // an overwrite leaves a message
-		return true
-	}
-
-	isAgeKnown := !log.Mirror && !log.ServerTime.IsZero() // a mirror's messages may be older than the mirror
-	isYoung := isAgeKnown && log.ServerTime.Sub(log.Created) < log.Retention.MaxAge
-	byAge := l.hasMaxAge && !isYoung
-	byBytes := l.bytes > 0 && log.Bytes >= l.bytes/shrinkFactor
-	byMessages := l.messages > 0 && log.Last > l.messages && log.Messages >= l.messages/shrinkFactor
-	bySize := log.First > 1 && (byBytes || byMessages) // a full bucket removes its first message first
-	return byAge || bySize
-}
-
 // mayHaveEvicted reports whether b may have evicted a row by its max age or its size. It makes a request only if b
 // has such a limit. Call it after reading the rows, so that it covers a row that was evicted meanwhile.
 func mayHaveEvicted(ctx context.Context, b *natskv.Bucket) (bool, error) {
-	limits := limitsOf(b)
-	if limits == (evictionLimits{}) {
+	// Since serverFlags.bind asks for no limits, each one is among the bucket's differences.
+	isLimit := func(d natskv.Difference) bool { return d.Setting == "MaxAge" || d.Setting == "Discard" }
+	if !slices.ContainsFunc(b.Differences(), isLimit) {
 		return false, nil
 	}
 
@@ -84,7 +41,7 @@ func mayHaveEvicted(ctx context.Context, b *natskv.Bucket) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	return limits.reached(log), nil
+	return eviction.LimitReached(log), nil
 }
 
 // mayHaveExpired reports whether a value may have left the log at the end of its own TTL, or under a limit that

@@ -3,6 +3,7 @@ package main
 import (
 	"os"
 	"regexp"
+	"strings"
 	"testing"
 	"time"
 
@@ -13,39 +14,6 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
-
-func TestEvictionLimitsReached(t *testing.T) {
-	byAge := evictionLimits{hasMaxAge: true}
-	byBytes := evictionLimits{bytes: 10_000}
-	byMessages := evictionLimits{messages: 100}
-	for _, c := range []struct {
-		name   string
-		limits evictionLimits
-		age    time.Duration
-		log    kv.LogInfo
-		want   bool
-	}{
-		{"young", byAge, time.Minute, kv.LogInfo{Last: 9, Messages: 1}, false},
-		{"old", byAge, time.Hour, kv.LogInfo{Last: 9, Messages: 1}, true},
-		{"old, with every message", byAge, time.Hour, kv.LogInfo{Last: 9, Messages: 9}, false},
-		{"never written", byAge, time.Hour, kv.LogInfo{}, false},
-		{"emptied under a lower max age", byAge, time.Minute, kv.LogInfo{Last: 9}, true},
-		{"young mirror", byAge, time.Minute, kv.LogInfo{Last: 9, Messages: 1, Mirror: true}, true},
-		{"few bytes", byBytes, 0, kv.LogInfo{First: 2, Last: 900, Messages: 1, Bytes: 100}, false},
-		{"half of the bytes", byBytes, 0, kv.LogInfo{First: 2, Last: 900, Messages: 50, Bytes: 5000}, true},
-		{"with its first message", byBytes, 0, kv.LogInfo{First: 1, Last: 900, Messages: 50, Bytes: 5000}, false},
-		{"few messages", byMessages, 0, kv.LogInfo{First: 2, Last: 900, Messages: 2}, false},
-		{"too few writes", byMessages, 0, kv.LogInfo{First: 2, Last: 100, Messages: 99}, false},
-		{"full of messages", byMessages, 0, kv.LogInfo{First: 2, Last: 101, Messages: 100}, true},
-	} {
-		c.log.Created = time.Unix(1e9, 0)
-		c.log.ServerTime = c.log.Created.Add(c.age)
-		c.log.Retention = kv.Retention{MaxAge: time.Hour, Complete: c.log.Messages == c.log.Last}
-		if got := c.limits.reached(c.log); got != c.want {
-			t.Errorf("%s: got %v, want %v", c.name, got, c.want)
-		}
-	}
-}
 
 // reconfigure changes the settings of the bucket's stream.
 func (w *applyWorld) reconfigure(change func(*jetstream.StreamConfig)) {
@@ -67,16 +35,34 @@ func TestOnlyABucketThatEvictsIsAsked(t *testing.T) {
 	if requests := w.js.Conn().Stats().OutMsgs - before; evicted || err != nil || requests != 0 {
 		t.Errorf("got %v, %v after %d requests, want false without a request", evicted, err, requests)
 	}
+}
 
+// undoOfAnAdd fills a seventh of a bucket that discards its oldest values, changes its first row, and adds a row with
+// an undo file.
+func undoOfAnAdd(t *testing.T, maxValueSize int32) *applyWorld {
+	w := newApplyWorld(t)
 	w.reconfigure(func(c *jetstream.StreamConfig) {
 		c.Discard = jetstream.DiscardOld
-		c.MaxMsgs = 7
-		c.MaxAge = time.Hour
+		c.MaxBytes = 64 << 10
+		c.MaxMsgSize = maxValueSize
 	})
-	got := limitsOf(testkit.Value(natskv.Bind(ctx, w.js, "test", natskv.BucketConfig{})))
-	if want := (evictionLimits{hasMaxAge: true, bytes: 1 << 20, messages: 7}); got != want {
-		t.Errorf("got the limits %+v, want %+v", got, want)
+	for _, key := range strings.Split("a b c d e f g h i a", " ") {
+		w.raw("other."+key, strings.Repeat("x", 1000))
 	}
+
+	w.routes(1, "n")
+	w.expect("apply -f DIR/rows --yes --undo DIR/undo.yaml", cli.ExitOK)
+	return w
+}
+
+func TestUndoIsCompleteIfTheBucketWasNeverFull(t *testing.T) {
+	w := undoOfAnAdd(t, 2000)
+	w.expect("apply -f DIR/undo.yaml --yes --force", cli.ExitOK, "1 to delete")
+}
+
+func TestDryRunOfAnIncompleteUndoFails(t *testing.T) {
+	w := undoOfAnAdd(t, -1)
+	w.expect("apply -f DIR/undo.yaml --dry-run --force", cli.ExitFailed, "not fully undone")
 }
 
 func TestAgeOutMarkerShowsAnEviction(t *testing.T) {

@@ -48,7 +48,7 @@ func (g *getCommand) warnOfIncompleteCopy(ctx context.Context, b *natskv.Bucket,
 	if err != nil || !eviction.Of(log.Retention).Evicts() {
 		return err
 	}
-	if !limitsOf(b).reached(log) && !mayHaveExpired(log) {
+	if !eviction.LimitReached(log) && !mayHaveExpired(log) {
 		return nil
 	}
 

@@ -115,10 +115,3 @@ func fits(bytes, messages, size, limit uint64) bool {
 	}
 	return size != 0 && bytes <= limit && messages <= (limit-bytes)/size
 }
-
-// NeverFull reports whether the state of a log shows that it has never evicted by size.
-// It assumes that no limit was raised, and that no message has expired.
-func NeverFull(log kv.LogInfo) bool {
-	g := Gap{Floor: Of(log.Retention).Floor()}
-	return g.neverFull(log)
-}

@@ -11,7 +11,7 @@ func TestOnlyResetLowersARisk(t *testing.T) {
 	byAge := func(d time.Duration) kv.Retention {
 		return kv.Retention{EvictsCurrentValues: true, MaxAge: d, AgeLimit: d}
 	}
-	var k EvictionRisk
+	var k Risk
 	for i, step := range []struct {
 		read     func(kv.Retention)
 		r        kv.Retention
@@ -25,13 +25,13 @@ func TestOnlyResetLowersARisk(t *testing.T) {
 		{k.Note, kv.Retention{}, true, 0, false},
 		{k.Reset, kv.Retention{}, false, 0, false},
 		{k.Note, byAge(time.Hour), true, 0, false},
-		{k.Reset, kv.Retention{EvictsCurrentValues: true, EvictsInside: true, MaxAge: time.Hour}, true, 0, false},
+		{k.Reset, kv.Retention{EvictsCurrentValues: true, EvictsInside: true, MaxAge: time.Hour}, true, time.Second, false},
 		{k.Reset, kv.Retention{EvictsCurrentValues: true, EvictsByLimit: true, MaxAge: time.Hour}, true, 0, false},
 	} {
 		step.read(step.r)
 		young := k.TooYoung(1, 1+(10*time.Minute).Nanoseconds())
-		if k.Possible() != step.possible || k.AgeLimit() != step.limit || young != step.young {
-			t.Errorf("step %d: possible %t, age limit %v, too young %t", i, k.Possible(), k.AgeLimit(), young)
+		if k.Possible() != step.possible || k.Floor().Life != step.limit || young != step.young {
+			t.Errorf("step %d: possible %t, life %v, too young %t", i, k.Possible(), k.Floor().Life, young)
 		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/eviction"
@@ -46,6 +47,7 @@ func (st *Stream) LogInfo(info *jetstream.StreamInfo) kv.LogInfo {
 		Batches:   info.Config.AllowAtomicPublish || info.Config.Mirror != nil,
 		Bucket:    st.Bucket,
 		Created:   info.Created,
+		Began:     began(info),
 		First:     info.State.FirstSeq,
 		Last:      info.State.LastSeq,
 		LastTime:  info.State.LastTime,
@@ -54,7 +56,7 @@ func (st *Stream) LogInfo(info *jetstream.StreamInfo) kv.LogInfo {
 		Consumers: info.State.Consumers,
 		Bytes:     info.State.Bytes,
 		MaxBytes:  maxBytes, MaxMessages: maxMessages,
-		Largest:    st.largest(&info.Config),
+		Largest:    Largest(&info.Config, st.API.Conn),
 		Used:       used(info),
 		ServerTime: info.TimeStamp,
 		Retention:  st.Retention(info),
@@ -67,6 +69,24 @@ func (st *Stream) LogInfo(info *jetstream.StreamInfo) kv.LogInfo {
 		},
 	}
 }
+
+// began returns kv.LogInfo.Began.
+//
+// A restore on a cluster resets the creation time, and nothing records it. It shows while a restored message is left.
+// After that, it shows in more removed revisions than overwrites of the present keys are likely to explain.
+func began(info *jetstream.StreamInfo) time.Time {
+	s := &info.State
+	hasOlderMessage := s.Msgs > 0 && s.FirstTime.Before(info.Created.Add(-clockSkew))
+	isClustered := info.Cluster != nil && info.Cluster.Name != ""
+	mayBeRestored := isClustered && s.FirstSeq > s.Msgs
+	if info.Config.Mirror != nil || hasOlderMessage || mayBeRestored {
+		return time.Time{}
+	}
+	return info.Created
+}
+
+// clockSkew allows for the clocks of the server that has created a stream, and of the one that has stored a message.
+const clockSkew = 100 * time.Millisecond
 
 // NoteTTLs updates ignoresTTL. A stream that has lost its sources still has their messages.
 func (st *Stream) NoteTTLs(c *jetstream.StreamConfig) {
@@ -125,11 +145,15 @@ func (st *Stream) floor(c *jetstream.StreamConfig, ttls bool) kv.Floor {
 // control line, and the record's own fields.
 const messageOverhead = 4<<10 + 64
 
-// largest bounds the stored size of a message.
-func (st *Stream) largest(c *jetstream.StreamConfig) uint64 {
+// Largest returns kv.LogInfo.Largest, for a stream that evicts by size.
+func Largest(c *jetstream.StreamConfig, nc *nats.Conn) uint64 {
+	if !DiscardsOld(c) {
+		return 0
+	}
+
 	size := int64(c.MaxMsgSize)
-	if size <= 0 {
-		size = st.API.Conn.MaxPayload()
+	if size <= 0 && nc != nil {
+		size = nc.MaxPayload()
 	}
 	if size <= 0 {
 		return 0

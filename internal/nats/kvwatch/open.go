@@ -136,6 +136,9 @@ func (src *Source) openOnce(ctx context.Context, req kv.OpenRequest, kind Kind) 
 		return nil, &lostError{bucket: src.stream.Bucket, why: "check consumer", err: errLeaderMoved}
 	}
 	awaitRemoval()
+	if !w.listing && w.headNano == 0 {
+		w.offer(after) // a mirror's watermark may need a question to its origin
+	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.alive.at = time.Now()
@@ -379,9 +382,6 @@ func (src *Source) newWatch(req kv.OpenRequest, info *jetstream.StreamInfo) *wat
 	start := mark{rev: req.After.Revision(), nano: eviction.WrittenAt(req)}
 	w.clock.Store(&serverClock{kvstream.Nanos(info.TimeStamp), now})
 	w.in.last, w.out.returned = start, start
-	if w.relist { // it has missed nothing yet
-		w.in.heard = watermarkOf(info)
-	}
 	w.headNano = w.watermark(info)
 	head := mark{rev: w.info.Last, nano: w.headNano}
 	w.in.late = start.rev < head.rev

@@ -48,6 +48,7 @@ func (b *Bucket) Check(ctx context.Context, want Wanted) (*Report, error) {
 		r.add(b.replicaVersionFindings(info)...)
 		r.add(b.wantedFindings(info, want)...)
 		r.add(b.dataFindings(ctx, info)...)
+		r.add(b.valueSizeFindings(info)...)
 		absent = b.checkSides(ctx, r, b.checkMirror(ctx, r, info, want), want)
 	}
 	if r.Account, err = b.room(ctx, settings, r.Streams); err != nil {

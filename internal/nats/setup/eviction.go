@@ -1,6 +1,11 @@
 package setup
 
-import "github.com/nats-io/nats.go/jetstream"
+import (
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/eviction"
+	"github.com/typedfold/fold/internal/nats/kvstream"
+)
 
 // A node judges by the bucket's current settings whether it has evicted values. This file has the advice for the
 // changes that mislead it.
@@ -17,6 +22,39 @@ const (
 		"on_age_out: ON_AGE_OUT_DROP, which removes only expired rows"
 	ttlsHint = dropExpired + "; or, to keep those, run nodes with fold.Artifacts from before the first write"
 )
+
+// enoughHotKeys is how many overwritten keys a size limit should allow for, if the bucket has no more keys than that.
+const enoughHotKeys = 1000
+
+// valueSizeFindings advises a maximum value size where nodes need it to tell overwrites from evictions.
+func (b *Bucket) valueSizeFindings(info *jetstream.StreamInfo) []Finding {
+	c := &info.Config
+	if !discardsOld(c) || c.MaxBytes <= 0 || c.MaxMsgSize > 0 || c.Mirror != nil {
+		return nil
+	}
+
+	hotKeys := eviction.HotKeys(uint64(c.MaxBytes), kvstream.Largest(c, b.js.Conn()))
+	hasRoom := info.State.Bytes < uint64(c.MaxBytes)/2 // otherwise it is likely to evict indeed
+	if hotKeys >= enoughHotKeys && (hotKeys >= info.State.NumSubjects || !hasRoom) {
+		return nil
+	}
+
+	hint := "give a size above that of your largest row, as in: " + b.fixCommand("--max-value-size 16KiB")
+	const text = "has no maximum value size, so nodes can take overwrites of more than %d keys for evictions, " +
+		"and mark their rows as unconfirmed"
+	return []Finding{b.finding(Note, "hot keys", hint, text, hotKeys)}
+}
+
+// keptRowFindings reports that a mirror's nodes can't get the rows that its origin evicts.
+func (b *Bucket) keptRowFindings(origin *config) []Finding {
+	if origin.MaxAge <= 0 && !discardsOld(origin) {
+		return nil
+	}
+
+	const hint = "if a table keeps evicted rows, set Config.Domain on this site's nodes, so that they follow the origin"
+	const text = "copies an origin that evicts, and its nodes can't get evicted rows from the origin's nodes"
+	return []Finding{b.finding(Note, "kept rows", hint, text)}
+}
 
 // hidesEvictions reports whether the change of one setting ends the eviction of a bucket that may have evicted values.
 // TTLs don't count as a remaining cause, since nodes with NoTTLs disregard them. Neither does a limit that is new in

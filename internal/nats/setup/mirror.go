@@ -113,7 +113,7 @@ func (b *Bucket) checkCopy(
 		const text = "has messages from before its origin was re-created or restored"
 		return []Finding{b.finding(Problem, "origin", b.copyAgain(c), text)}
 	}
-	all := append(parted, b.comparedWithOrigin(c, &theirs.Config, want)...)
+	all := slices.Concat(parted, b.comparedWithOrigin(c, &theirs.Config, want), b.keptRowFindings(&theirs.Config))
 	if len(parted) == 0 {
 		all = append(all, b.checkStall(ctx, origin, ours, theirs)...)
 	}

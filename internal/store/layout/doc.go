@@ -33,6 +33,7 @@
 //
 //	bucket, scope  what the store follows
 //	log            the identity of the log
+//	floor          the lowest limits of a log that evicts by size or by TTLs
 //	owed           the pending audit
 //	loading        present until the first load ends
 //	settled        the settled revision, while that is below the cursor

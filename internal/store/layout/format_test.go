@@ -1,9 +1,11 @@
 package layout_test
 
 import (
+	"math"
 	"os"
 	"reflect"
 	"testing"
+	"time"
 
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/testkit"
@@ -75,6 +77,33 @@ func TestFormatOfFileNames(t *testing.T) {
 		"in-use.lock":     layout.InUseLock,
 	} {
 		testkit.Released(t, "a store's directory", name, want)
+	}
+}
+
+func TestFormatOfTheFloor(t *testing.T) {
+	floor := kv.Floor{Life: time.Second, Bytes: 4096, Messages: math.MaxInt64}
+	const record = "1000000000 4096 9223372036854775807"
+	testkit.Released(t, "the record floor", layout.FloorRecord(floor), record)
+
+	for text, want := range map[string]kv.Floor{record: floor, "1000000000 4096": {}} {
+		facts := testkit.Value(layout.FactsOf(storeWith(t, kv.CursorAt(7), map[string]string{"floor": text})))
+		if facts.Log.Floor != want {
+			t.Errorf("read %q as %+v, want %+v", text, facts.Log.Floor, want)
+		}
+	}
+}
+
+func TestFormatOfTheWatermark(t *testing.T) {
+	s := storeWith(t, kv.Cursor{}, nil)
+	saved := kv.Watermark{Revision: 7, UnixNano: 2000}
+	layout.SaveWatermark(s, 1000, saved)
+
+	path := store.SidePath(s.Info().Path, "watermark")
+	testkit.Released(t, "the file watermark", testkit.Value(os.ReadFile(path)), "1000 7 2000\n")
+	for created, want := range map[int64]kv.Watermark{1000: saved, 1001: {}} {
+		if got := layout.LastWatermark(s, created); got != want {
+			t.Errorf("for a log created at %d: got %+v, want %+v", created, got, want)
+		}
 	}
 }
 

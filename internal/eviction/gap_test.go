@@ -1,0 +1,146 @@
+package eviction
+
+import (
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// sizedLog is a log that discards its oldest messages, as nats-server does.
+type sizedLog struct {
+	floor    kv.Floor
+	history  int
+	messages []sizedMessage
+	last     uint64
+	evicted  uint64 // the highest revision that a limit has removed
+}
+
+type sizedMessage struct{ key, revision, size uint64 }
+
+const largestMessage = 10
+
+// write stores a message. A purge replaces the key's whole history.
+func (l *sizedLog) write(key, size uint64, purge bool) {
+	l.last++
+	l.messages = append(l.messages, sizedMessage{key, l.last, size})
+
+	room := l.history
+	if purge {
+		room = 1
+	}
+	for i := len(l.messages) - 1; i >= 0; i-- {
+		if l.messages[i].key != key {
+			continue
+		}
+		if room--; room < 0 {
+			l.messages = slices.Delete(l.messages, i, i+1)
+		}
+	}
+
+	for l.info().Bytes > l.floor.Bytes || uint64(len(l.messages)) > l.floor.Messages {
+		l.evicted = l.messages[0].revision
+		l.messages = l.messages[1:]
+	}
+}
+
+func (l *sizedLog) info() kv.LogInfo {
+	log := kv.LogInfo{
+		First: l.messages[0].revision, Last: l.last, Messages: uint64(len(l.messages)), Largest: largestMessage,
+		Retention: withFloor(l.floor),
+	}
+	log.Retention.History = l.history > 1
+	for _, m := range l.messages {
+		log.Bytes += m.size
+	}
+	return log
+}
+
+func TestNoEvictionBySizePassesForAnOverwrite(t *testing.T) {
+	excused, lost := 0, 0
+	for seed := range uint64(400) {
+		random := rand.New(rand.NewPCG(seed, 0))
+		l := sizedLog{floor: kv.Floor{Life: Unlimited, Bytes: 60, Messages: Unlimited}, history: 1 + random.IntN(3)}
+		if seed%2 == 0 {
+			l.floor = kv.Floor{Life: Unlimited, Bytes: Unlimited, Messages: 6}
+		}
+
+		keys := 1 + random.Uint64N(9)
+		for range 60 {
+			l.write(random.Uint64N(keys), 1+random.Uint64N(2)*(largestMessage-1), random.IntN(5) == 0)
+			log := l.info()
+
+			for cursor := range log.First - 1 {
+				resumes := CanResume(kv.OpenRequest{After: kv.CursorAt(cursor), Known: kv.LogIdentity{Floor: l.floor}}, log)
+				switch {
+				case l.evicted > cursor && resumes:
+					t.Fatalf("seed %d: a watch resumes after %d, although %d was evicted: %+v", seed, cursor, l.evicted, log)
+				case l.evicted > cursor:
+					lost++
+				case resumes:
+					excused++
+				}
+			}
+		}
+	}
+	if excused == 0 || lost == 0 {
+		t.Errorf("%d gaps were excused and %d were losses, want some of each", excused, lost)
+	}
+}
+
+func TestCanResumeUnderBothLimits(t *testing.T) {
+	written := time.Unix(1000, 0)
+	floor := kv.Floor{Life: time.Hour, Bytes: 1000, Messages: Unlimited}
+
+	for name, c := range map[string]struct {
+		change       func(*kv.OpenRequest, *kv.LogInfo)
+		want         bool
+		wantArtifact bool
+	}{
+		"one hot key":     {func(*kv.OpenRequest, *kv.LogInfo) {}, true, true},
+		"too old":         {func(_ *kv.OpenRequest, l *kv.LogInfo) { l.ServerTime = written.Add(time.Hour) }, false, false},
+		"large values":    {func(_ *kv.OpenRequest, l *kv.LogInfo) { l.Largest = 496 }, false, false},
+		"an unknown size": {func(_ *kv.OpenRequest, l *kv.LogInfo) { l.Largest = 0 }, false, false},
+		"purged":          {func(_ *kv.OpenRequest, l *kv.LogInfo) { l.Messages, l.Bytes = 0, 0 }, false, false},
+		"a raised limit":  {func(r *kv.OpenRequest, _ *kv.LogInfo) { r.Known.Floor.Bytes = 200 }, false, false},
+		"no stored floor": {func(r *kv.OpenRequest, _ *kv.LogInfo) { r.Known.Floor = kv.Floor{} }, false, true},
+	} {
+		req := kv.OpenRequest{After: kv.CursorAt(7), Known: kv.LogIdentity{Floor: floor}}
+		req.After.WrittenAt = uint64(written.UnixMilli())
+		log := kv.LogInfo{
+			First: 90, Last: 90, Messages: 1, Bytes: 10, Largest: 100, ServerTime: written.Add(time.Minute),
+			Retention: withFloor(floor),
+		}
+		c.change(&req, &log)
+
+		if got := CanResume(req, log); got != c.want {
+			t.Errorf("%s: CanResume returns %t, want %t", name, got, c.want)
+		}
+		if got := ArtifactResumes(req.After, req.Known, log); got != c.wantArtifact {
+			t.Errorf("%s: ArtifactResumes returns %t, want %t", name, got, c.wantArtifact)
+		}
+	}
+}
+
+func TestWatchThatKeptUpIsNotJudgedByTTLs(t *testing.T) {
+	var k Risk
+	k.Reset(byAgeAndTTL)
+	written := time.Unix(1000, 0)
+
+	for _, c := range []struct {
+		idle         time.Duration
+		keptUp, want bool
+	}{
+		{400 * time.Millisecond, false, true},
+		{5 * time.Second, false, false},
+		{5 * time.Second, true, true},
+		{time.Minute, true, false},
+	} {
+		log := kv.LogInfo{First: 9, Last: 9, Messages: 1, ServerTime: written.Add(c.idle), Retention: byAgeAndTTL}
+		if got := k.OnlyOverwritten(k.Gap(7, written.UnixNano()), c.keptUp, log); got != c.want {
+			t.Errorf("after %v, with keptUp %t: got %t, want %t", c.idle, c.keptUp, got, c.want)
+		}
+	}
+}

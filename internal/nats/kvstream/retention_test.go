@@ -1,0 +1,54 @@
+package kvstream
+
+import (
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go/jetstream"
+)
+
+func TestRestoredStreamHasNoKnownAge(t *testing.T) {
+	created := time.Unix(1000, 0)
+	cluster := &jetstream.ClusterInfo{Name: "c"}
+
+	for name, c := range map[string]struct {
+		cluster         *jetstream.ClusterInfo
+		first, messages uint64
+		firstAfter      time.Duration
+		known           bool
+	}{
+		"a hot key on one server":     {nil, 900, 1, time.Second, true},
+		"an overwritten first row":    {cluster, 2, 50, time.Second, true},
+		"a restored message":          {cluster, 2, 50, -time.Second, false},
+		"only writes since a restore": {cluster, 62, 1, time.Second, false},
+	} {
+		info := &jetstream.StreamInfo{Created: created, Cluster: c.cluster}
+		info.State = jetstream.StreamState{FirstSeq: c.first, Msgs: c.messages, FirstTime: created.Add(c.firstAfter)}
+		if got := began(info); got.IsZero() == c.known {
+			t.Errorf("%s: got %v, want a known time: %t", name, got, c.known)
+		}
+	}
+}
+
+func TestLifeOfAMessage(t *testing.T) {
+	for name, c := range map[string]struct {
+		history         int64
+		noTTLs, sawSome bool
+		want            time.Duration
+	}{
+		"any TTL":                {1, false, false, time.Second},
+		"TTLs that are raised":   {5, false, false, time.Minute},
+		"stated to have no TTLs": {1, true, false, time.Hour},
+		"which was not true":     {1, true, true, time.Second},
+	} {
+		st := &Stream{}
+		st.NoTTLs = c.noTTLs
+		st.sawWrittenTTL.Store(c.sawSome)
+		info := &jetstream.StreamInfo{Config: jetstream.StreamConfig{
+			MaxAge: time.Hour, AllowMsgTTL: true, SubjectDeleteMarkerTTL: time.Minute, MaxMsgsPerSubject: c.history,
+		}}
+		if got := st.Retention(info).Floor.Life; got != c.want {
+			t.Errorf("%s: got %v, want %v", name, got, c.want)
+		}
+	}
+}

@@ -101,6 +101,8 @@ type restoreRun struct {
 	files     store.Store
 	adoptable bool   // from Request.Fits
 	oldestRow uint64 // see findOldestRow
+	// received is what the fold knows better than the open artifact. See readReceived.
+	received layout.Received
 }
 
 // from restores from one artifact, or returns an *unusableError.
@@ -208,6 +210,10 @@ func (x *restoreRun) apply(ctx context.Context, fetched Manifest, remote store.S
 	x.r.Rows, x.r.Listed = 0, 0 // discard the counts of a rejected artifact
 	d := newDifference(x.p.scope, x.p.scratch(), x.r, &x.p.at)
 	defer func() { err = errors.Join(err, d.close()) }()
+	if err := x.readReceived(fetched, local); err != nil {
+		return err
+	}
+	d.sawDeleted = x.sawDeleted
 	x.beginComparing(ctx, local, remote)
 	if err := d.compare(ctx, local, remote); err != nil {
 		return err

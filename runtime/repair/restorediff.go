@@ -20,9 +20,11 @@ type difference struct {
 	// without the space byte, each with the version of the local row that was compared.
 	taken, vanished *spill
 	spills          []*spill // all to close
-	// revived holds the unconfirmed rows of the artifact whose delete markers the bucket has. An exporter of an earlier
-	// release may have kept a few.
+	// revived holds the rows of the artifact whose deletes its exporter has missed. Either the fold has applied the
+	// delete, or the row is unconfirmed and the bucket has the marker.
 	revived map[string]bool
+	// sawDeleted is restoreRun.sawDeleted. It may be nil.
+	sawDeleted func(storeKey []byte, row uint64) bool
 }
 
 func newDifference(scope kv.Scope, scratch scratchDir, r *Report, at *progress) *difference {
@@ -117,6 +119,10 @@ func (d *difference) row(l, a *side, order int, artifact store.Getter) error {
 	same := order == 0 && identical(&l.record, &a.record)
 	switch protocol.RestoreKey(local, remote, same, false) {
 	case protocol.RestoreTake:
+		if !local.Present && d.sawDeleted != nil && d.sawDeleted(a.it.Key(), remote.Revision) {
+			d.revived[store.NATSKey(a.it.Key())] = true
+			return nil
+		}
 		if a.record.Rejected { // the accepted record is applied too, so detect corruption now
 			if _, _, err := lastGoodOf(artifact, a.it.Key()); err != nil {
 				return artifactError(err)

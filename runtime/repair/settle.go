@@ -94,6 +94,9 @@ func (x *settleRun) merge(ctx context.Context, fetched Manifest, remote store.Sn
 		return fmt.Errorf("read the fold: %w", err)
 	}
 	defer func() { _ = local.Close() }()
+	if err := x.readReceived(fetched, local); err != nil {
+		return err
+	}
 	doubt, out := fetched.Owed.Add(x.auditReasons, fetched.Cursor.Revision()), x.p.chunks(x.r)
 	x.beginComparing(ctx, local, remote)
 	lacksEvicted := false
@@ -132,6 +135,8 @@ func (x *settleRun) key(seen protocol.SettleSeen, storeKey []byte, local, remote
 	do, known := protocol.SettleKey(seen)
 	switch {
 	case !known || x.q.Tables.KindOf(key) == protocol.RowMirrored:
+		return nil, nil
+	case !seen.Local.Present && x.sawDeleted(storeKey, seen.Artifact.Revision):
 		return nil, nil
 	case do == protocol.RestoreDelete:
 		return []Change{{Update: kv.Update{Key: key, Op: kv.OpDelete, Reason: kv.ReasonRepair}, Expect: row, ExpectUnknown: row.IsUnknown()}}, nil

@@ -10,6 +10,7 @@ import (
 	"github.com/typedfold/fold/internal/fold/failure"
 	"github.com/typedfold/fold/internal/fold/settle"
 	"github.com/typedfold/fold/internal/machine"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/repair"
 	"github.com/typedfold/fold/runtime/store"
@@ -110,6 +111,10 @@ func (f *Follower) apply(flush machine.Flush) (err error) {
 	ops := f.log.appendOps(f.flush.ops[:0], f.flush.batches)
 	if flush.PendingAudit != f.flush.pendingAudit {
 		ops = append(ops, store.Op{Key: store.MetaKey(store.MetaPendingAudit), Value: flush.PendingAudit.AppendBytes(nil)})
+	}
+	auditBegins := f.flush.pendingAudit.Why == 0 && flush.PendingAudit.Why != 0
+	if ops, err = layout.AppendComplete(ops, f.cfg.Store, flush.Cursor, auditBegins); err != nil {
+		return fmt.Errorf("read the store's records: %w", err)
 	}
 	ops = f.flush.stored.appendOps(ops, f.flush.want)
 	ops = f.appendTransient(ops, b.Updates, flush.Cursor)

@@ -1,0 +1,71 @@
+package layout
+
+import (
+	"strconv"
+
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// metaComplete holds the store's settled revision from just before its latest audit became pending, in decimal. Only a
+// store whose log has evicted values has it. A release that does not maintain it leaves it too low, which is safe.
+const metaComplete = "complete"
+
+// Received says which revisions a store has certainly received. A store keeps no tombstones, but if it has received a
+// value and has no row at its key, then it has applied a delete.
+type Received struct {
+	// Settled is Facts.Settled.
+	Settled uint64
+	// The store may have missed the revisions after CompleteTo, up to MissedTo. MissedTo is 0 if no audit is pending.
+	CompleteTo, MissedTo uint64
+}
+
+// Has reports whether the store has received a revision, or a later message of its key.
+func (r Received) Has(revision uint64) bool {
+	mayBeMissed := r.CompleteTo < revision && revision <= r.MissedTo
+	return revision != 0 && revision <= r.Settled && !mayBeMissed
+}
+
+// ReadReceived returns what a snapshot has received.
+func ReadReceived(s store.Snapshot) (Received, error) {
+	facts, err := ReadFacts(s, s.Cursor())
+	if err != nil || facts.Mirror { // a mirror also drops rows that nobody has deleted
+		return Received{}, err
+	}
+
+	received := Received{Settled: facts.Settled}
+	if facts.Audit.Why == 0 {
+		return received, nil
+	}
+
+	r := metaReader{from: s}
+	received.CompleteTo, _ = r.revision(metaComplete)
+	received.MissedTo = max(facts.Audit.At, 1)
+	return received, r.err
+}
+
+// AppendComplete appends the op that maintains Received.CompleteTo in the next commit of s, if that needs one. The
+// commit has the cursor next, and auditBegins is true if it stores a pending audit where s has none.
+func AppendComplete(ops []store.Op, s store.Store, next kv.Cursor, auditBegins bool) ([]store.Op, error) {
+	if !next.SeenEvicting {
+		return ops, nil
+	}
+
+	cursor := s.Cursor()
+	forget := store.Op{Key: store.MetaKey(metaComplete), Delete: true}
+	if leavesLog := next.Revision() < cursor.Revision(); leavesLog {
+		return append(ops, forget), nil
+	}
+	if !auditBegins {
+		return ops, nil
+	}
+
+	facts, err := ReadFacts(s, cursor)
+	if err != nil {
+		return ops, err
+	}
+	if facts.Mirror {
+		return append(ops, forget), nil
+	}
+	return append(ops, store.Op{Key: forget.Key, Value: strconv.AppendUint(nil, facts.Settled, 10)}), nil
+}

@@ -1,6 +1,7 @@
 package fold
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -75,6 +76,9 @@ type keptRow struct {
 type keptView struct {
 	read   time.Time
 	maxAge time.Duration
+	policy eviction.Policy
+	// now is the server's time after the keys were read.
+	now time.Time
 	// unmarkedTo is the revision up to which rows may be stale, and are not yet marked as unconfirmed.
 	unmarkedTo uint64
 	// inHook is true for the fold's own hook, which would keep it from catching up if it waited or failed.
@@ -91,11 +95,15 @@ func viewKept(ctx context.Context, f *Fold, read time.Time) (*keptView, error) {
 
 	logs := f.logs()
 	sameLog := logs.Rows == logs.Bucket && f.follower.Follows(log)
-	if !sameLog || !eviction.Of(log.Retention).Remembering(f.Cursor()).HasKeptRows() {
+	policy := eviction.Of(log.Retention).Remembering(f.Cursor())
+	if !sameLog || !policy.HasKeptRows() {
 		return nil, nil
 	}
 
-	v := &keptView{read: read, maxAge: log.Retention.MaxAge, inHook: f.ownCallOf(ctx) != nil}
+	v := &keptView{
+		read: read, maxAge: log.Retention.MaxAge, policy: policy, now: cmp.Or(log.ServerTime, time.Now()),
+		inHook: f.ownCallOf(ctx) != nil,
+	}
 	if v.inHook {
 		return v, nil
 	}
@@ -167,6 +175,11 @@ func (v *keptView) row(t *table, key string, marker kv.Version) (*keptRow, error
 	mayBeStale := unconfirmed || r.Version.Seq() <= v.unmarkedTo
 	if mayBeStale && !v.inHook {
 		return nil, &unconfirmedRowError{key: key}
+	}
+
+	ttl, err := store.TTLOf(s, key, r.Version.Seq())
+	if err != nil || v.policy.EndedByTTL(ttl, v.now.Sub(time.Unix(0, r.UnixNano))) {
+		return nil, err
 	}
 
 	u := kv.Update{

@@ -108,7 +108,12 @@ func putsOf(puts []Change, ordered []byte, expect kv.Version, local, remote stor
 			puts = append(puts, Change{Update: putOf(key, accepted), Expect: expect})
 		}
 	}
-	return append(puts, Change{Update: putOf(key, newest), Expect: expect}), nil
+
+	put := putOf(key, newest)
+	if put.TTL, err = store.TTLOf(remote, put.Key, newest.Version.Seq()); err != nil {
+		return puts, fmt.Errorf("read artifact: %w", err)
+	}
+	return append(puts, Change{Update: put, Expect: expect}), nil
 }
 
 func putOf(key []byte, r store.Record) kv.Update {

@@ -11,11 +11,10 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// rowNotes maintains what a store records beside its rows: the TTLs of mirrored ones, and the marks of unconfirmed ones. While
-// there are none, an update needs no work. It belongs to the worker, except for unconfirmed.
+// rowNotes maintains what a store records beside its rows: their TTLs, and the marks of unconfirmed ones. While there
+// are none, an update needs no work. It belongs to the worker, except for unconfirmed.
 type rowNotes struct {
 	hasTTLs     bool
-	allTTLs     bool // those of other rows too, for a journal
 	unconfirmed atomic.Int64
 	delta       int64 // of the commit in progress
 }
@@ -42,8 +41,9 @@ func (n *rowNotes) appendOps(ops []store.Op, g store.Getter, tables repair.Table
 		}
 		for i := range b.Updates {
 			u := &b.Updates[i]
-			forJournal := n.allTTLs && (u.TTL != 0 && u.Op == kv.OpPut || u.Op.Removes())
-			if (n.hasTTLs || u.TTL != 0) && (forJournal || tables.KindOf(u.Key) == protocol.RowMirrored) {
+			// A kept row has its TTL also after an age-out marker. A put without one makes the old record void.
+			changesTTL := (u.TTL != 0 && u.Op == kv.OpPut) || u.Op.Removes()
+			if (n.hasTTLs || u.TTL != 0) && (changesTTL || tables.KindOf(u.Key) == protocol.RowMirrored) {
 				ops = n.appendTTL(ops, u)
 			}
 			if n.unconfirmed.Load() > 0 && u.Op != kv.OpAgedOut {

@@ -10,7 +10,7 @@
 //	a     the last good record of a key whose newest one was rejected
 //	w     that record instead, while the running release rejects it too
 //	i     index entries
-//	e     the TTL of each row that has one, in tables that drop, and in all with a journal
+//	e     the TTL of each row that has one
 //	u     the marks of unconfirmed rows
 //	M     the cursor and the meta records
 //	x     the rejection of each record that a projection set aside

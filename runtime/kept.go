@@ -62,6 +62,17 @@ func mayKeep(f *Fold, t *table, key string) bool {
 	return !row.Version.IsUnknown()
 }
 
+// mustCatchUp reports whether a write must wait for the fold before it takes a missing row for absent. The fold's own
+// hook can't wait. The caller must ask before mayKeep.
+func mustCatchUp(ctx context.Context, f *Fold) bool {
+	return writesKept(f) && f.follower.MayGetKeptRows() && f.ownCallOf(ctx) == nil
+}
+
+// mayKeepOrGet is like mayKeep, but also true of any key in scope if the fold is behind, as mustCatchUp has reported.
+func mayKeepOrGet(f *Fold, t *table, key string, behind bool) bool {
+	return (behind && f.o.Scope.Contains(key)) || mayKeep(f, t, key)
+}
+
 // keptRow is a kept row with what a write needs to replace it.
 type keptRow struct {
 	kv.Entry
@@ -188,10 +199,10 @@ func (v *keptView) row(t *table, key string, marker kv.Version) (*keptRow, error
 	return &keptRow{Entry: kv.Entry{Update: u}, marker: marker, read: v.read, maxAge: v.maxAge}, nil
 }
 
-// findKept is viewKept and row for one key. It sends no request unless the fold has a row there.
+// findKept is viewKept and row for one key. It sends no request unless the fold has a row there, or may get one.
 func (w *writer) findKept(ctx context.Context, key string, marker kv.Version, read time.Time) (*keptRow, error) {
 	f, t := w.fold(), w.keptTable()
-	if t == nil || !mayKeep(f, t, key) {
+	if t == nil || !mayKeepOrGet(f, t, key, mustCatchUp(ctx, f)) {
 		return nil, nil
 	}
 

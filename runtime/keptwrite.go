@@ -30,7 +30,8 @@ const (
 // the row gone, and the fold keeps it at the expected revision, it is sent again on condition of what the key has now.
 //
 // A create would succeed on a kept row. So with KeptRowsExist, one whose row the fold has is first sent with a
-// condition that can't hold. Unlike a read, that checks the fence and the batch's earlier operations first.
+// condition that can't hold. Unlike a read, that checks the fence and the batch's earlier operations first. While the
+// fold is behind, so is every create.
 type keptWrite struct {
 	f   *Fold // may be nil
 	ops []kv.BatchOp
@@ -38,6 +39,8 @@ type keptWrite struct {
 	tableOf func(key string) *table
 	// rows has the keys that were found without a value in the bucket. The row is nil if the fold keeps none.
 	rows map[string]*keptRow
+	// behind is true once mustCatchUp has been, so that translate and lookUp agree on the keys.
+	behind bool
 }
 
 func (w *writer) keptWrite(ops []kv.BatchOp) keptWrite {
@@ -55,6 +58,7 @@ func (k *keptWrite) run(ctx context.Context, send plan.Send) (kv.Version, error)
 		return send(ctx, k.ops)
 	}
 	k.warnOfCreates(ctx)
+	k.behind = k.f.o.KeptRowsExist && mustCatchUp(ctx, k.f)
 
 	for range keptAttempts {
 		sent, deadline := k.translate()
@@ -63,6 +67,8 @@ func (k *keptWrite) run(ctx context.Context, send plan.Send) (kv.Version, error)
 		if !ok {
 			return version, err
 		}
+
+		k.behind = k.behind || mustCatchUp(ctx, k.f)
 		if err := k.resolve(ctx, sent, conflict, err); err != nil {
 			return kv.Version{}, err
 		}
@@ -140,7 +146,7 @@ func (k *keptWrite) dependsOnFold(op *kv.BatchOp) bool {
 		return false
 	}
 	t := k.tableOf(op.Key)
-	return t != nil && mayKeep(k.f, t, op.Key)
+	return t != nil && mayKeepOrGet(k.f, t, op.Key, k.behind)
 }
 
 // isCurrent reports whether the fold still has the row, and there is time left to write it.

@@ -11,3 +11,10 @@ func (p Policy) EndedByTTL(ttl, age time.Duration) bool {
 	nothingEvictsSooner := !p.BySize() && ttl <= p.r.MaxAge
 	return ttl > 0 && (nothingEvictsSooner || age >= ttl-ttlSkew)
 }
+
+// Outran reports whether the log may have evicted a value that a fold with an open watch has yet to apply. The fold's
+// cursor is at applied, and it has known of a later revision for the time behind.
+func (p Policy) Outran(applied uint64, behind time.Duration) bool {
+	// A message that never expires, such as a fence record, keeps First from advancing.
+	return p.r.First > applied+1 || (p.ByAge() && behind > p.r.MaxAge/2)
+}

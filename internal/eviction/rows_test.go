@@ -29,3 +29,24 @@ func TestEndedByTTL(t *testing.T) {
 		}
 	}
 }
+
+func TestOutran(t *testing.T) {
+	byAge := kv.Retention{First: 10, MaxAge: time.Hour}
+	bySize := kv.Retention{First: 10, EvictsByLimit: true}
+
+	for name, c := range map[string]struct {
+		log     kv.Retention
+		applied uint64
+		behind  time.Duration
+		want    bool
+	}{
+		"the next revision is there": {log: byAge, applied: 9, behind: time.Second},
+		"the next revision is gone":  {log: bySize, applied: 8, want: true},
+		"long behind a max age":      {log: byAge, applied: 20, behind: time.Hour, want: true},
+		"long behind a size limit":   {log: bySize, applied: 20, behind: time.Hour},
+	} {
+		if got := Of(c.log).Outran(c.applied, c.behind); got != c.want {
+			t.Errorf("%s: got %t, want %t", name, got, c.want)
+		}
+	}
+}

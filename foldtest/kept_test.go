@@ -364,3 +364,32 @@ func TestKeptRowsExistNeedsArtifacts(t *testing.T) {
 		t.Errorf("got %v, want an error that names fold.Artifacts()", err)
 	}
 }
+
+// One operation of a batch makes the node look up kept rows. That must not change what the others mean.
+func TestBatchSeesOnlyTheKeptRowsThatItsOperationsDependOn(t *testing.T) {
+	t.Run("a create without the option", func(t *testing.T) {
+		withKeptWorlds(t, func(t *testing.T, w *keptWorld) {
+			b := w.NewBatch()
+			w.Tables.App.UpdateIn(b, healthyApp(shopApp, "updated"), w.shop)
+			w.Tables.App.CreateIn(b, healthyApp(blogApp, "created"))
+			testkit.Must(t, b.Commit(t.Context()))
+
+			w.wantOrigin(shopApp, "updated")
+			w.wantOrigin(blogApp, "created")
+		}, fold.Artifacts())
+	})
+
+	t.Run("a put of an unconfirmed row", func(t *testing.T) {
+		withKeptWorlds(t, func(t *testing.T, w *keptWorld) {
+			w.missAChange()
+			shop := testkit.Value(w.Tables.App.Put(t.Context(), healthyApp(shopApp, "put")))
+			passMaxAge(w.log)
+
+			b := w.NewBatch()
+			w.Tables.App.UpdateIn(b, healthyApp(shopApp, "updated"), shop)
+			w.Tables.App.PutIn(b, healthyApp(blogApp, "put"))
+			testkit.Must(t, b.Commit(t.Context()))
+			w.wantOrigin(blogApp, "put")
+		}, fold.Artifacts(), fold.KeptRowsExist())
+	})
+}

@@ -175,7 +175,7 @@ func (b *Builder) checkMirrorReached(ctx context.Context, snap store.Snapshot) e
 // mayAdopt reports whether the fold is likely to follow a changed log. If it then does not, checkAhead fails the start.
 func (b *Builder) mayAdopt() bool {
 	permit, _ := repair.ReadPermit(b.store.Info().Path) // an unreadable one permits nothing
-	return b.o.Repair.AdoptNewLog || permit != repair.Permit{} || !slices.ContainsFunc(b.tables, (*table).lasting)
+	return b.o.Repair.AdoptNewLog || permit != repair.Permit{} || !slices.ContainsFunc(b.tables, (*table).hasKeptRows)
 }
 
 // corrections returns the ops that give a table's rows in snap the bucket's current values.

@@ -70,12 +70,12 @@ func (f *Fold) describeTransient(cfg *follower.Config, createBucket func(context
 	cfg.Tables.NamesSession = func(u *kv.Update) bool { return owners.IsSession(ownerOf(owned, u)) }
 	var prefixes []string
 	for _, t := range f.sink.tables {
-		if !t.lasting() {
+		if !t.hasKeptRows() {
 			prefixes = append(prefixes, t.Schema.Prefix())
 		}
 	}
 	cfg.Tables.Transient, _ = kv.Prefixes(prefixes...) // after an error it is all keys, which covers them too
-	if len(f.sink.tables) == 0 || slices.ContainsFunc(f.sink.tables, (*table).lasting) {
+	if len(f.sink.tables) == 0 || slices.ContainsFunc(f.sink.tables, (*table).hasKeptRows) {
 		return
 	}
 	cfg.Owned = cfg.Tables.NamesSession
@@ -92,8 +92,8 @@ func (k *tableSink) acceptsPut(u *kv.Update) bool {
 	return rejection == nil
 }
 
-// lasting reports whether the table's rows stay although nobody writes them again.
-func (t *table) lasting() bool { return t.Schema.Owner == nil && !t.drops() }
+// hasKeptRows reports whether the table keeps a row after the bucket has evicted its value.
+func (t *table) hasKeptRows() bool { return t.Schema.Owner == nil && !t.drops() }
 
 // describeTrimmed prepares the follower and the cleaner for the removal of delete markers, if a table has an owner.
 func (f *Fold) describeTrimmed(cfg *follower.Config) {

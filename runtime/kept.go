@@ -22,7 +22,7 @@ import (
 // has none, since it wants an expired row to start again.
 func (w *writer) keptTable() *table {
 	v := w.views[w.desc]
-	if v == nil || w.fold() == nil || w.o.ttl > 0 || !v.t.lasting() {
+	if v == nil || w.fold() == nil || w.o.ttl > 0 || !v.t.hasKeptRows() {
 		return nil
 	}
 	return v.t
@@ -263,7 +263,7 @@ func warnIfKept(ctx context.Context, f *Fold, t *table, key string) {
 // warnOfTTL logs, once for each table, that a row is written with a TTL which nodes will ignore.
 func (w *writer) warnOfTTL(t *table, key string) {
 	f := w.fold()
-	if w.o.ttl <= 0 || f == nil || !t.lasting() || t.warnedOfTTL.Swap(true) {
+	if w.o.ttl <= 0 || f == nil || !t.hasKeptRows() || t.warnedOfTTL.Swap(true) {
 		return
 	}
 	f.sink.log.Warn("fold: nodes will keep serving this row after its TTL",

@@ -20,9 +20,11 @@ const (
 	keptAttempts = 8
 	// keptReads limits the concurrent reads of a batch's keys.
 	keptReads = 16
-	// unreachedRevision is a revision that no key has.
-	unreachedRevision = 1 << 62
 )
+
+// neverMatches returns a condition that fails on every key. No log reaches kv.NoMessage or the revision before it, but
+// a bucket takes the former for a key without a message.
+func neverMatches() kv.Version { return kv.Revision(kv.NoMessage().Seq() - 1) }
 
 // keptWrite sends a write or a batch so that its conditions hold for kept rows too.
 //
@@ -124,7 +126,7 @@ func (k *keptWrite) translate() (ops []kv.BatchOp, deadline time.Time) {
 		case expectsNoRow(op):
 			if k.dependsOnFold(op) {
 				op.Kind = kv.BatchUpdate
-				op.At = kv.Revision(unreachedRevision)
+				op.At = neverMatches()
 			}
 		case row != nil && row.Version == op.At && k.isCurrent(row):
 			op.At = row.marker

@@ -29,7 +29,7 @@ func (s *Session) mayDelete(key string, last *kv.Update, purge bool) (bool, erro
 	switch {
 	case !purge:
 		return !last.Version.IsUnknown() && s.owns(last), nil
-	case last.Version.IsUnknown(): // a delete can't be conditional on that
+	case last.Version.IsUnknown(): // kv.NoMessage would do, but not every bucket supports it
 		return false, &notPurgedError{key, "the bucket has no row or marker of it, and another session may be creating it"}
 	case last.Op == kv.OpPut && !s.owns(last):
 		return false, &notPurgedError{key, "the session does not own its row"}

@@ -54,7 +54,7 @@ func (a *applying) warnOfInvalidRows() {
 func (a *applying) warnOfKeptTTLs() {
 	var keys []string
 	for _, c := range a.plan.Changes {
-		if c.New.TTL > 0 && keepsEvicted(c.Table.Schema) {
+		if c.New.TTL > 0 && keptAfterEviction(c.Table.Schema) {
 			keys = append(keys, c.Key)
 		}
 	}

@@ -16,11 +16,11 @@ import (
 
 // The commands read only the bucket. This file decides when nodes may serve a row that it has evicted.
 
-// keepsEvicted reports whether nodes go on serving a row of t after its value has left the bucket.
-func keepsEvicted(t *schema.Table) bool { return t.OnAgeOut != foldv1.OnAgeOut_ON_AGE_OUT_DROP }
+// keptAfterEviction reports whether nodes go on serving a row of t after its value has left the bucket.
+func keptAfterEviction(t *schema.Table) bool { return t.OnAgeOut != foldv1.OnAgeOut_ON_AGE_OUT_DROP }
 
-// hasKeptRows is keepsEvicted, except that it is false for a table of sessions, whose rows end with their owners.
-func hasKeptRows(t *schema.Table) bool { return keepsEvicted(t) && t.Owner == nil }
+// hasKeptRows is keptAfterEviction, but false for a table of sessions, whose rows end with their owners.
+func hasKeptRows(t *schema.Table) bool { return keptAfterEviction(t) && t.Owner == nil }
 
 // mayBeKept reports whether nodes may have a row of t that is not in the bucket. last is the operation of the key's
 // last message, or 0 if it has none. evicted is the result of mayHaveEvicted.

@@ -40,7 +40,7 @@ func (g *getCommand) findTarget() (err error) {
 // warnOfIncompleteCopy warns if nodes may serve selected rows that the bucket lacks. It is called after the listing, so
 // that it also covers a row that was evicted meanwhile.
 func (g *getCommand) warnOfIncompleteCopy(ctx context.Context, b *natskv.Bucket, s *tables.Selection) error {
-	if !keepsEvicted(g.table.Schema) {
+	if !keptAfterEviction(g.table.Schema) {
 		return nil
 	}
 

@@ -207,7 +207,7 @@ func (w *writeCommand) change(ctx context.Context, b *natskv.Bucket, key string,
 
 // checkNotEvicted returns an error if nodes may keep a row that the bucket lacks. A wait without a write would not notice that.
 func (w *writeCommand) checkNotEvicted(ctx context.Context, b *natskv.Bucket, key string) error {
-	if !keepsEvicted(w.table.Schema) {
+	if !keptAfterEviction(w.table.Schema) {
 		return nil
 	}
 	origin, err := b.Origin(ctx)

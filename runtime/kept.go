@@ -5,12 +5,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"time"
 
 	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/capability"
 	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/internal/fold/bulk"
 	"github.com/typedfold/fold/internal/store/layout"
+	"github.com/typedfold/fold/internal/sys/shell"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -94,6 +97,8 @@ type keptView struct {
 	unmarkedTo uint64
 	// inHook is true for the fold's own hook, which would keep it from catching up if it waited or failed.
 	inHook bool
+	// dir is the store's directory, or empty if it has none.
+	dir string
 }
 
 // viewKept waits until the fold has applied all that its bucket has evicted. The caller must have read its keys from
@@ -137,6 +142,9 @@ func viewKept(ctx context.Context, f *Fold, read time.Time) (*keptView, error) {
 		return nil, bucket.NotWritten(fmt.Errorf(text, evicted, cause))
 	}
 	v.unmarkedTo = status.UnmarkedTo
+	if !capability.Of(f.store).InMemory {
+		v.dir = f.store.Info().Path
+	}
 	return v, nil
 }
 
@@ -185,7 +193,7 @@ func (v *keptView) row(t *table, key string, marker kv.Version) (*keptRow, error
 
 	mayBeStale := unconfirmed || r.Version.Seq() <= v.unmarkedTo
 	if mayBeStale && !v.inHook {
-		return nil, &unconfirmedRowError{key: key}
+		return nil, &unconfirmedRowError{key: key, dir: v.dir}
 	}
 
 	ttl, err := store.TTLOf(s, key, r.Version.Seq())
@@ -220,7 +228,7 @@ func (w *writer) findKept(ctx context.Context, key string, marker kv.Version, re
 }
 
 // unconfirmedRowError refuses a write that depends on a kept row which may be stale.
-type unconfirmedRowError struct{ key string }
+type unconfirmedRowError struct{ key, dir string }
 
 func (e *unconfirmedRowError) Error() string {
 	return fmt.Sprintf("%v: the bucket has evicted key %q, and this node may have missed a change of it",
@@ -231,8 +239,13 @@ func (e *unconfirmedRowError) Unwrap() error { return ErrNotWritten }
 
 // Hint returns advice for the operator.
 func (e *unconfirmedRowError) Hint() string {
+	dir := `"$STORE"`
+	if abs, err := filepath.Abs(e.dir); e.dir != "" && err == nil {
+		dir = shell.Words(abs)
+	}
 	return "the row is unconfirmed until this node gets a peer's artifact; retry later or on another node, " +
-		"or replace the row with Put, or with Delete without At"
+		"or replace the row with Put, or with Delete without At; if every node has this doubt, " +
+		"`fold confirm " + dir + " --yes` ends it, by declaring that store's rows correct"
 }
 
 const hintDropRows = "if rows should end when they expire, set on_age_out: ON_AGE_OUT_DROP on the table"

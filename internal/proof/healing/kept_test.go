@@ -179,6 +179,11 @@ func TestNoRepairUndoesTheNodesOwnDelete(t *testing.T) {
 			if got := b.Status().Unconfirmed; got != 1 {
 				t.Errorf("%d rows are unconfirmed, want 1", got)
 			}
+
+			_, err := b.Tables.App.Mutate(b.ctx, appKey("kept"), extendOrigin)
+			if want := "`fold confirm " + b.dir + " --yes`"; !strings.Contains(fold.Hint(err), want) {
+				t.Errorf("got %v with the hint %q, want one with %s", err, fold.Hint(err), want)
+			}
 			testkit.Must(t, b.Close())
 		}
 	})

@@ -4,8 +4,6 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-
-	"github.com/typedfold/fold/internal/eviction"
 )
 
 // evictionFlag matches a read of one of the flags of kv.Retention.

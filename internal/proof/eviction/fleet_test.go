@@ -172,8 +172,8 @@ func (f *fleet) start(m *member) {
 	defer cancel()
 
 	f.note("%s starts", m.name)
-	m.nc = testkit.Value(natstest.Connect(f.server.URL(), nats.InProcessServer(m.link), nats.MaxReconnects(-1),
-		nats.ReconnectWait(time.Second), nats.ReconnectJitter(0, 0)))
+	m.nc = testkit.Value(natstest.Connect(f.server.URL(),
+		nats.InProcessServer(m.link), nats.MaxReconnects(-1), nats.CustomReconnectDelay(reconnectDelay)))
 	db, err := fold.Open(ctx, m.nc, m.dir, routesv1fold.Edge,
 		fold.Artifacts(), fold.KeptRowsExist(), m.log, nodetest.NoBallast, configure)
 	if err != nil {
@@ -182,6 +182,14 @@ func (f *fleet) start(m *member) {
 
 	m.db = db
 	m.away = present
+}
+
+// reconnectDelay keeps a short cut short, and a long one cheap.
+func reconnectDelay(attempts int) time.Duration {
+	if attempts <= 10 {
+		return 25 * time.Millisecond
+	}
+	return time.Second
 }
 
 func (f *fleet) stop(m *member) {

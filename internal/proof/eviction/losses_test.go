@@ -25,6 +25,8 @@ const (
 	// shortAbsence is far from half of ageLimit, after which a node can't rule out an eviction. That leaves time for
 	// a mirror to notice a cut and to retry.
 	shortAbsence = 4 * time.Second
+	// shortWithMarkers replaces it if the bucket allows TTLs, where the guarantees cover only half a second.
+	shortWithMarkers = 200 * time.Millisecond
 
 	tableRows = 8
 	// episodes is how many a history has in the second tier, after the one that it always has.
@@ -255,7 +257,11 @@ func (f *fleet) shortTrip() {
 	left, site := f.someLeave()
 	f.hotKeys()
 	f.change(f.anyKey())
-	f.sleep(f.between(time.Millisecond, shortAbsence))
+	if f.config.MarkerTTL > 0 {
+		f.sleep(f.between(time.Millisecond, shortWithMarkers))
+	} else {
+		f.sleep(f.between(time.Millisecond, shortAbsence))
+	}
 
 	if site {
 		f.restoreSite()

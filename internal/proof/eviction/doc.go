@@ -14,7 +14,7 @@
 //   - If one running node has every write and no doubt, the others at its site get well by themselves.
 //
 // A failure prints the history and a replay command. A seed repeats the steps, but not which overwritten values a watch
-// skips. For a longer search, set FOLD_TEST_LONG=1 and pass -fold.seeds=100.
+// skips. For a longer search, set FOLD_TEST_LONG=1 and pass -fold.seeds=100 -fold.episodes=10.
 //
 // The third test increments one row from two nodes, on three replicas, through evictions, cut links and elections.
 package eviction

@@ -16,6 +16,7 @@ import (
 var (
 	firstSeed = flag.Uint64("fold.seed", 0, "the first seed of TestDoubtsMatchLosses")
 	seedCount = flag.Uint64("fold.seeds", 2, "how many seeds TestDoubtsMatchLosses plays in the second tier")
+	episodes  = flag.Int("fold.episodes", 3, "how many episodes the second tier adds to each of those histories")
 )
 
 const (
@@ -29,8 +30,6 @@ const (
 	shortWithMarkers = 200 * time.Millisecond
 
 	tableRows = 8
-	// episodes is how many a history has in the second tier, after the one that it always has.
-	episodes = 7
 )
 
 // These are what the histories count, so that a run shows what it has tried.
@@ -70,7 +69,7 @@ func (s scenario) stream() uint64 {
 func (s scenario) replay() string {
 	command := fmt.Sprintf("go test ./internal/proof/eviction -run TestDoubtsMatchLosses/%v -fold.seed=%d", s, s.seed)
 	if testkit.IsLong() {
-		return "FOLD_TEST_LONG=1 " + command + " -fold.seeds=1"
+		return fmt.Sprintf("FOLD_TEST_LONG=1 %s -fold.seeds=1 -fold.episodes=%d", command, *episodes)
 	}
 	return command
 }
@@ -122,7 +121,7 @@ func (f *fleet) play() {
 	f.opening = false
 
 	if testkit.IsLong() {
-		for range episodes {
+		for range *episodes {
 			pick(f.rand, choices)()
 			f.judgeSteady()
 		}

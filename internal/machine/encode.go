@@ -15,7 +15,7 @@ func (m *M) AppendState(out []byte) []byte {
 		bits(w.headKnown, w.relisting, w.caughtUp, w.bulk, w.bulked, w.receiving, w.evicts))
 	out = appendCursor(appendCursor(out, m.committed), m.seen)
 	out = appendAudit(appendAudit(out, m.pendingAudit), m.storedAudit)
-	out = m.doubts.appendState(out)
+	out = m.doubts.appendState(binary.AppendUvarint(out, a.laterGap))
 	transient := m.transient
 	if m.cfg.GrowAfter > 0 { // more of them change only the pauses, and the count in an error
 		transient = min(transient, m.cfg.GrowAfter)

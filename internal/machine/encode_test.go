@@ -166,7 +166,7 @@ func TestStateHasAllFields(t *testing.T) {
 			n += f.Type.NumField() - 1
 		}
 	}
-	if n != 39 {
+	if n != 40 {
 		t.Errorf("the machine has %d fields; see to AppendState, and count again", n)
 	}
 }

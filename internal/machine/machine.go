@@ -144,6 +144,7 @@ const (
 // New returns a machine that resumes from a committed cursor and pending audit, and its first effects.
 func New(cfg Config, resume kv.Cursor, pendingAudit kv.PendingAudit) (*M, []Effect) {
 	m := &M{cfg: cfg, committed: resume, seen: resume, pendingAudit: pendingAudit, storedAudit: pendingAudit}
+	m.audit.laterGap = laterGapOf(pendingAudit, resume)
 	return m, m.proceed(m.begin(nil))
 }
 

@@ -31,6 +31,8 @@ type auditState struct {
 	stale    bool // a repair or a new watch started since it did, so its result is ignored
 	asked    bool // an audit is wanted, whatever is pending
 	unproven bool // no listing can clear the pending audit
+	// laterGap bounds the revisions of the reasons that have left PendingAudit.At at the last loss. It is 0 if none has.
+	laterGap uint64
 }
 
 // auditStep lists the steps of an audit, in order.
@@ -90,10 +92,21 @@ func (m *M) retention(evicted bool) {
 func (m *M) needAudit(why kv.AuditReason, at uint64) {
 	m.repair.since = m.repair.since.Add(why, at)
 	if !protocol.GapMovesAudit(m.seen.SeenEvicting && m.pendingAudit.Why&kv.AuditListing != 0, why&kv.AuditListing != 0) {
+		if why != 0 {
+			m.audit.laterGap = max(m.audit.laterGap, at, m.seen.Revision())
+		}
 		at = 0
 	}
 	m.pendingAudit = m.pendingAudit.Add(why, at)
 	m.audit.asked = m.audit.asked || why != 0 && m.cfg.AuditsUnproven && (m.audit.unproven || m.audit.step == auditRunning)
+}
+
+// laterGapOf returns auditState.laterGap for a pending audit that was stored with a cursor.
+func laterGapOf(pending kv.PendingAudit, cursor kv.Cursor) uint64 {
+	if pending.Why&kv.AuditListing == 0 || pending.Why == kv.AuditListing {
+		return 0
+	}
+	return cursor.Revision()
 }
 
 // listed clears AuditListing once a re-list has finished without any eviction.
@@ -132,6 +145,7 @@ func (m *M) takeOver() {
 	m.seen = r.outcome.Cursor
 	m.retention(evicted)
 	m.pendingAudit = r.outcome.PendingAudit.Add(r.since.Why, r.since.At)
+	m.audit.laterGap = laterGapOf(m.pendingAudit, m.seen)
 	r.step = repairCommitting
 }
 
@@ -188,7 +202,7 @@ func (m *M) audited(in Audited, out []Effect) []Effect {
 	case in.Unproven:
 		m.audit.unproven = true
 		if in.Settled != 0 && protocol.AuditSettles(in.Settled, m.pendingAudit.At) {
-			m.settled(in.Inherited)
+			m.settled(in.Settled, in.Inherited)
 		}
 	case in.Err == nil && protocol.AuditSettles(in.Before, m.pendingAudit.At):
 		m.pendingAudit = kv.PendingAudit{}
@@ -197,10 +211,11 @@ func (m *M) audited(in Audited, out []Effect) []Effect {
 }
 
 // settled removes the doubts that an artifact at or after PendingAudit.At covers. Beside AuditListing, the others may be later.
-func (m *M) settled(inherited kv.AuditReason) {
-	if m.pendingAudit.Why&kv.AuditListing != 0 {
+func (m *M) settled(artifact uint64, inherited kv.AuditReason) {
+	if m.pendingAudit.Why&kv.AuditListing != 0 && artifact < m.audit.laterGap {
 		inherited |= m.pendingAudit.Why &^ kv.AuditListing
 	}
+	m.audit.laterGap = 0
 	m.pendingAudit = kv.PendingAudit{}.Add(inherited, m.seen.Revision())
 }
 

@@ -113,3 +113,19 @@ func TestReasonThatIsNotCommittedGetsItsOwnAudit(t *testing.T) {
 	does(t, m, machine.Audited{Unproven: true}, hold)
 	does(t, m, auditDue, machine.Audit{Committed: at5, PendingAudit: both.PendingAudit})
 }
+
+// An artifact that is past the ordinary gaps settles them together with the loss. A later artifact would not do:
+// its exporter has the same gaps, and passes them on.
+func TestArtifactSettlesTheGapsThatItCovers(t *testing.T) {
+	cfg, at := mending(), at5
+	cfg.AuditsUnproven = true
+	at.SeenEvicting = true
+	stored := kv.PendingAudit{Why: kv.AuditListing | kv.AuditMarkers, At: 3}
+
+	for artifact, rest := range map[uint64]kv.PendingAudit{4: {Why: kv.AuditMarkers, At: 5}, 5: {}} {
+		m := begin(t, cfg, at, stored, machine.OpenWatch{After: at})
+		does(t, m, opened5, machine.CaughtUp{Cursor: at, First: true, Relisted: true}, hold, room)
+		does(t, m, auditDue, machine.Audit{Committed: at, PendingAudit: stored})
+		does(t, m, machine.Audited{Unproven: true, Settled: artifact}, machine.ApplyStore{Flush: alone(at, rest)})
+	}
+}

@@ -207,26 +207,51 @@ func (f *Follower) audited(in machine.Audited, report *repair.Report) machine.In
 	return in
 }
 
+// offeringSource is a repair.Source that may learn of a new artifact before the next poll.
+type offeringSource interface {
+	// Offered receives a value when the source may have an artifact that settles the fold's doubts.
+	Offered() <-chan struct{}
+}
+
 // awaitArtifacts asks for an audit whenever the fold has doubts that only an artifact settles, and the source has a new one.
 func (f *Follower) awaitArtifacts() {
-	var tried string
-	f.every(func() time.Duration { return pace.Jitter(artifactPoll) }, func() {
-		s := f.Status()
-		if s.PendingAudit.Why == 0 || !s.Cursor.SeenEvicting || f.audits.running.Load() {
-			return
-		}
-		all, err := f.cfg.Repair.Source.Candidates(f.ctx)
-		var offer string
-		for _, m := range all {
-			if m.Cursor.Revision() >= s.PendingAudit.At {
-				offer += fmt.Sprintln(m.ID, m.Created.UnixNano(), s.PendingAudit.Why)
+	var offered <-chan struct{}
+	if source, ok := f.cfg.Repair.Source.(offeringSource); ok {
+		offered = source.Offered()
+	}
+
+	f.wg.Go(func() {
+		for tried := ""; ; tried = f.tryArtifacts(tried) {
+			select {
+			case <-f.ctx.Done():
+				return
+			case <-offered:
+			case <-time.After(pace.Jitter(artifactPoll)):
 			}
 		}
-		if err == nil && offer != "" && (f.audits.lookAgain.Swap(false) || offer != tried) {
-			tried = offer
-			f.askAudit()
-		}
 	})
+}
+
+// tryArtifacts asks for an audit unless the source offers only what was tried before. It returns what
+// has been tried now.
+func (f *Follower) tryArtifacts(tried string) string {
+	s := f.Status()
+	if s.PendingAudit.Why == 0 || !s.Cursor.SeenEvicting || f.audits.running.Load() {
+		return tried
+	}
+
+	all, err := f.cfg.Repair.Source.Candidates(f.ctx)
+	var offer string
+	for _, m := range all {
+		if m.Cursor.Revision() >= s.PendingAudit.At {
+			offer += fmt.Sprintln(m.ID, m.Created.UnixNano(), s.PendingAudit.Why)
+		}
+	}
+	if err == nil && offer != "" && (f.audits.lookAgain.Swap(false) || offer != tried) {
+		f.askAudit()
+		return offer
+	}
+	return tried
 }
 
 // Most audits are routine. A fold can't tell a message that was overwritten from one that was removed, so it schedules an audit

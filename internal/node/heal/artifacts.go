@@ -27,6 +27,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/eviction"
+	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/internal/natsperm"
@@ -73,6 +74,9 @@ type Artifacts struct {
 	// downloaded is the progress of the running download, and fetching counts the artifacts that are fetched or open.
 	downloaded atomic.Pointer[transport.Progress]
 	fetching   atomic.Int32
+	// relisted is set, and wakeOnList notified, when the Source has found a new artifact.
+	relisted   atomic.Bool
+	wakeOnList task.Signal
 }
 
 // series is the artifacts of all nodes with one scope.
@@ -102,7 +106,7 @@ func NewArtifacts(c Config, s objects.Store, scope kv.Scope, kinds ...store.Kind
 	if !scope.IsAll() { // it can also restore from the nodes that follow the whole bucket
 		keys = []string{fmt.Sprintf("%s-%.6x", c.Bucket, sha256.Sum256([]byte(scope.String()))), c.Bucket}
 	}
-	a.Source = &Source{a: a, damaged: map[string]error{}}
+	a.Source = &Source{a: a, damaged: map[string]error{}, offered: make(chan struct{}, 1)}
 	for _, key := range keys {
 		s, err := a.seriesAt(key)
 		if err != nil {
@@ -198,6 +202,8 @@ const (
 	anyPeer, busyPeer = "any", "busy"
 	// noArtifact is the name of none, so a request to replace it causes only a reply.
 	noArtifact = "-"
+	// announcement is no artifact's name either. It makes the node look for one that settles its doubts.
+	announcement = "?"
 	// failingText is the reply of an exporter that has failed keepsFailing times in a row.
 	failingText, keepsFailing = "failing", 3
 )

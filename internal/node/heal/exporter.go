@@ -16,7 +16,6 @@ import (
 	"github.com/typedfold/fold/internal/fold/failure"
 	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/nats/pace"
-	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/sys/backoff"
@@ -27,7 +26,6 @@ import (
 	"github.com/typedfold/fold/runtime/artifact/rounds"
 	"github.com/typedfold/fold/runtime/artifact/transport"
 	"github.com/typedfold/fold/runtime/kv"
-	"github.com/typedfold/fold/runtime/lease"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -84,6 +82,7 @@ type exporter struct {
 	unreplaced *string
 	// notEnlarged is when the node last failed to enlarge the store.
 	notEnlarged time.Time
+	settling    settling
 }
 
 // Export answers the peers' requests and takes part in the export rounds, until f is closed. local is the store of f.
@@ -93,7 +92,8 @@ func (a *Artifacts) Export(f *runtime.Fold, local store.Store) {
 	g := task.Of(f)
 	a.downloads.attach(g)
 	e.lookAt = time.Now().Add(maxPeriod)
-	g.Add(task.Task{Name: "export", Part: failure.Export, Do: e.look, Wake: []*task.Signal{&e.wakeRounds}})
+	wake := []*task.Signal{&e.wakeRounds, &a.wakeOnList}
+	g.Add(task.Task{Name: "export", Part: failure.Export, Do: e.look, Wake: wake})
 	e.listen(g)
 }
 
@@ -161,7 +161,9 @@ func (e *exporter) progressing() bool {
 func (e *exporter) accept(name string) string {
 	e.asked.Store(true)
 	e.checkRole.Notify()
-	if name != noArtifact {
+	if name == announcement {
+		offer(e.Source.offered, struct{}{})
+	} else if name != noArtifact {
 		offer(e.requests, name)
 		e.wakeRounds.Notify()
 	}
@@ -206,6 +208,9 @@ func offer[T any](c chan<- T, v T) {
 // look considers a round after each request, and now and then without one.
 func (e *exporter) look(ctx context.Context) (task.Next, error) {
 	g := task.Of(e.fold)
+	if e.relisted.Swap(false) && e.role().doubt != 0 { // it may have to ask for a later artifact
+		offer(e.changed, struct{}{})
+	}
 	select {
 	case <-e.changed: // many nodes start or recover together
 		e.lookAt = time.Now().Add(jitter.Below(g.Stretch(task.Pace{Least: time.Second, Share: pace.Poll})))
@@ -303,9 +308,12 @@ func (e *exporter) consider(ctx context.Context, request *string) (again time.Du
 	if err != nil || request != nil && *request != n.name {
 		return 0, err
 	}
+	if !removed && e.settlesFrom(n, own) {
+		return minLease, nil
+	}
 	if request == nil && !isDue && e.unreplaced == nil {
 		if own.doubt != 0 && (n.doubt != 0 || n.at.Revision < max(own.doubt, e.since) || e.Source.damage(n.name) != nil) { // no artifact can settle the doubt yet
-			_, err = e.ask(ctx, e.own, own.log, group(0), n.name)
+			return e.askForBetter(ctx, own, n)
 		}
 		return 0, err
 	}
@@ -380,45 +388,13 @@ func due(n newest, own role, info kv.LogInfo) bool {
 	return n.at.Revision < info.Last && age >= time.Duration(period)
 }
 
-// freeLease deletes the lease of a round that is over, for a peer that needs an artifact. The lease of a large store
-// lasts many minutes, in which the bucket may evict all that follows the last one. So it counts for only minLease
-// after the round has published, and for twice that if no export makes progress.
-func (e *exporter) freeLease(ctx context.Context, own role) {
-	held, err := e.leases.Entry(ctx, leaseKey(e.own))
-	if err != nil {
-		return // the round reports it
-	}
-	r, err := lease.ParseRecord(held.Value)
-	since := func(unix uint64) time.Duration { return time.Since(time.Unix(int64(unix), 0)) }
-	switch {
-	case err != nil, since(r.ExpiresAtUnix) >= 0:
-		return
-	case r.CompletedAtUnix != nil:
-		if since(*r.CompletedAtUnix) < minLease {
-			return
-		}
-	case e.failing.Load() || since(r.AcquiredAtUnix) < 2*minLease:
-		return
-	default:
-		if busy, err := e.ask(ctx, e.own, own.log, busyPeer, noArtifact); busy.came || err != nil {
-			return
-		}
-	}
-	_, _ = e.leases.Delete(ctx, leaseKey(e.own), kv.DeleteOptions{At: held.Version}) // or else it expires
-}
-
 // errOutdated ends a round whose reason no longer holds once it has the lease.
 var errOutdated = errors.New("the round is no longer needed")
 
 // round replaces the artifact n, unless another node holds the lease. asked is true if a peer needs another.
 func (e *exporter) round(ctx context.Context, own role, n newest, asked bool) (again time.Duration, err error) {
-	if _, err := e.side.Ensure(ctx, side.Manifests); err != nil {
+	if err := e.ensureBuckets(ctx); err != nil {
 		return minLease, err
-	}
-	if e.inNATS {
-		if _, err := e.side.Ensure(ctx, side.Files); err != nil {
-			return minLease, err
-		}
 	}
 	l, err := e.lease(e.leases, leaseKey(e.own))
 	if err != nil {
@@ -427,7 +403,7 @@ func (e *exporter) round(ctx context.Context, own role, n newest, asked bool) (a
 	if asked {
 		e.freeLease(ctx, own)
 	}
-	ttl := max(minLease, time.Duration(e.exportBytes()/leaseRate)*time.Second) << min(e.timeouts, maxTimeouts)
+	ttl := leaseFor(e.exportBytes()) << min(e.timeouts, maxTimeouts)
 	r := rounds.Round{
 		Lease: l, TTL: ttl, Transport: e.own.Transport, Scratch: e.scratch(), Live: e.Log.Info, Logger: e.Logger,
 		Export: func(ctx context.Context, dir string) (artifact.Manifest, error) { return e.export(ctx, dir, own, n) },

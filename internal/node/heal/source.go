@@ -39,6 +39,8 @@ func pause(n int) time.Duration {
 type Source struct {
 	a      *Artifacts
 	series []*series
+	// offered makes the fold look for an artifact that settles its doubts.
+	offered chan struct{}
 
 	mu sync.Mutex
 	// listed are the artifacts as of pointers. A fold with doubts looks for one all the time, and mostly finds no change.
@@ -58,6 +60,9 @@ type Source struct {
 
 // ScratchDir returns the folder in which a repair sorts.
 func (s *Source) ScratchDir() string { return s.a.scratch() }
+
+// Offered receives a value when there may be a new artifact that settles the fold's doubts.
+func (s *Source) Offered() <-chan struct{} { return s.offered }
 
 // AskPeers returns once there is an artifact that a fold at cursor can restore, or no peer that could export one. Peers whose
 // export fails or makes no progress count as none.
@@ -322,6 +327,8 @@ func (s *Source) candidates(ctx context.Context) ([]repair.Manifest, error) {
 		s.a.downloads.note(nil, fetching) // it was for an earlier artifact
 	}
 	s.listed, s.pointers = all, pointers
+	s.a.relisted.Store(true)
+	s.a.wakeOnList.Notify()
 	return all, nil
 }
 
@@ -334,13 +341,14 @@ func (s *Source) Fetch(ctx context.Context, m repair.Manifest) (repair.Artifact,
 	if m.Scope.IsAll() {
 		from = s.series[len(s.series)-1]
 	}
+	s.a.fetching.Add(1)
 	done, err := s.awaitTurn(ctx, from)
 	if err != nil {
+		s.a.fetching.Add(-1)
 		s.note(ctx, fetching, &s.fetches, err)
 		return nil, err
 	}
 	defer done()
-	s.a.fetching.Add(1)
 	fetched, err := from.Fetch(ctx, m)
 	s.a.downloaded.Store(nil)
 	s.note(ctx, fetching, &s.fetches, err)

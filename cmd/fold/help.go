@@ -21,7 +21,8 @@ func (p *program) addVerbs(root *cobra.Command) {
 	addGroup(root, "Revert a change", p.logVerb(), p.revertVerb())
 	addGroup(root, "Back up and copy stores", p.exportVerb(), p.importVerb(), p.artifactsVerb(), p.convertVerb())
 	addGroup(root, "Allow only one writer", p.fenceVerb(), p.tokenVerb())
-	addGroup(root, "Advanced, for the runbook", p.putBackVerb(), p.restoreBucketVerb(), p.adoptLogVerb(), p.repairVerb())
+	addGroup(root, "Advanced, for the runbook", p.putBackVerb(), p.restoreBucketVerb(), p.adoptLogVerb(),
+		p.confirmVerb(), p.repairVerb())
 	addExamples(root)
 }
 
@@ -199,6 +200,13 @@ var examples = map[string][]string{
 		"# See the difference, then write it",
 		"fold restore-bucket /var/lib/edge --dry-run",
 		"fold restore-bucket /var/lib/edge",
+	},
+	"fold confirm": {
+		"# See which writes may be lost",
+		"fold confirm /var/lib/edge --dry-run",
+		"",
+		"# For nodes that keep their artifacts outside NATS",
+		"fold confirm /var/lib/edge --artifacts s3://backup/folds --yes",
 	},
 	"fold adopt-log": {
 		"# See which rows the node would lose",

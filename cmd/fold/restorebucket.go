@@ -14,7 +14,9 @@ import (
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/fold/plan"
 	"github.com/typedfold/fold/internal/fold/restore"
+	"github.com/typedfold/fold/internal/node/heal"
 	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/store"
 )
 
 // restoreExamples is how many keys of each kind the text shows. --dry-run and --json show all.
@@ -130,6 +132,9 @@ func (p *program) restoreBucket(ctx context.Context, f *restoreFlags, path strin
 		return err
 	}
 	p.warnOfKeptTTL(r.outliving...)
+	if err := p.warnOfUnconfirmed(x.store, path); err != nil {
+		return err
+	}
 	if c.Unrelated && len(r.Add)+len(r.Change) > 0 {
 		fmt.Fprintln(p.Stderr, "fold: warning: the bucket has none of the store's messages; "+
 			"make sure that the store is not of another environment")
@@ -163,6 +168,23 @@ func (p *program) restoreBucket(ctx context.Context, f *restoreFlags, path strin
 		r.Written, r.Conflicts = w.written, w.conflicts
 	}
 	return p.reportRestore(f, r, r.text("Wrote", r.Written))
+}
+
+// warnOfUnconfirmed warns if the store may have rows that were deleted or changed without its knowledge.
+func (p *program) warnOfUnconfirmed(s store.Store, path string) error {
+	d, err := heal.DoubtOf(s)
+	if err != nil || d.Unconfirmed == 0 && !d.Unmarked {
+		return err
+	}
+
+	rows := "unconfirmed rows"
+	if !d.Unmarked {
+		rows = plural(d.Unconfirmed, "unconfirmed row")
+	}
+	fmt.Fprintf(p.Stderr, "fold: warning: the store has %s, so this may undo deletes and writes that its node missed; "+
+		"use a node without unconfirmed rows, or check them with %s; to only end the doubt, see `fold confirm --help`\n",
+		rows, p.backquoted("rows", path, "--unconfirmed"))
+	return nil
 }
 
 // warnOfCompaction warns if the keys to add may include some that were deleted after the store's copy.

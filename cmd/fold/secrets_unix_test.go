@@ -175,6 +175,7 @@ var everyVerb = []struct {
 	{"put-back NODE --rejected --dry-run", 1, false},
 	{"restore-bucket NODE --dry-run", 0, false},
 	{"adopt-log STOPPED --dry-run", 0, false},
+	{"confirm NODE --dry-run", 1, false},
 	{"repair --explain --dir STOPPED", 0, false},
 	{"inspect NODE", 0, false},
 	{"diff NODE ARTIFACT", 1, false},

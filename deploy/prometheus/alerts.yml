@@ -247,7 +247,7 @@ groups:
         annotations:
           summary: Fold {{ $labels.fold }} serves rows that may have been deleted or changed, on {{ $value }} of its nodes
           nodes: *nodes
-          description: It missed updates that the bucket has evicted. Publish an artifact from another node to correct the rows.
+          description: It missed updates that the bucket has evicted. An artifact from an unaffected node corrects the rows. If all nodes are affected, run fold confirm on one of them.
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldunconfirmed
 
       - alert: FoldAuditPending
@@ -256,7 +256,7 @@ groups:
         annotations:
           summary: Fold {{ $labels.fold }} has had a pending audit for an hour, on {{ $value }} of its nodes
           nodes: *nodes
-          description: It may have missed a delete.
+          description: It may have missed a delete. If the bucket evicts and all nodes are affected, run fold confirm on one of them.
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldauditpending
 
       - alert: FoldNotInFleet

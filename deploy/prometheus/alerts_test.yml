@@ -306,7 +306,7 @@ tests:
             exp_annotations:
               summary: Fold edge serves rows that may have been deleted or changed, on 1 of its nodes
               nodes: a
-              description: It missed updates that the bucket has evicted. Publish an artifact from another node to correct the rows.
+              description: It missed updates that the bucket has evicted. An artifact from an unaffected node corrects the rows. If all nodes are affected, run fold confirm on one of them.
               runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldunconfirmed
 
   - interval: 15s
@@ -326,7 +326,7 @@ tests:
             exp_annotations:
               summary: Fold edge has had a pending audit for an hour, on 1 of its nodes
               nodes: a
-              description: It may have missed a delete.
+              description: It may have missed a delete. If the bucket evicts and all nodes are affected, run fold confirm on one of them.
               runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldauditpending
 
   # One alert for three nodes. d and e restart one after the other, which is no outage.

@@ -1,0 +1,403 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/node/heal"
+	"github.com/typedfold/fold/internal/store/layout"
+	"github.com/typedfold/fold/internal/sys/backoff"
+	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/artifact"
+	"github.com/typedfold/fold/runtime/artifact/objects"
+	"github.com/typedfold/fold/runtime/artifact/rounds"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/natskv"
+)
+
+type confirmFlags struct {
+	changeFlags
+	artifacts, scratch string
+}
+
+// Outcomes of fold confirm.
+const (
+	confirmDryRun    = "dry_run"
+	confirmPublished = "published" // and no node runs
+	confirmDone      = "confirmed"
+)
+
+// confirmation is the result of fold confirm.
+type confirmation struct {
+	Path    string      `json:"path"`
+	Bucket  string      `json:"bucket"`
+	Scope   string      `json:"scope"`
+	Outcome string      `json:"outcome"`
+	Cursor  cursorFacts `json:"cursor"`
+	// LostUpTo is the last revision that the store may have missed, or 0.
+	LostUpTo    uint64 `json:"lost_up_to,string"`
+	Unconfirmed uint64 `json:"unconfirmed"`
+	// Key names the nodes' artifacts in their object store, and Artifact the one that was published.
+	Key      string `json:"key"`
+	Artifact string `json:"artifact,omitempty"`
+}
+
+func (p *program) confirmVerb() *cobra.Command {
+	f := &confirmFlags{}
+	c := p.verb("confirm DIR", "Declare one node's rows correct, to end a doubt that all nodes have",
+		`Declare the rows of a running or stopped node correct, after all nodes have missed evicted writes.
+Those writes are lost for good: a row may keep an older value, be missing, or remain although it was deleted.
+The command shows which revisions that concerns, and asks.
+
+It publishes the rows as an artifact without unconfirmed rows or a pending audit, and writes nothing to the bucket.
+The nodes need fold.Artifacts. They take the rows that they lack, and remove those that DIR lacks. A node that has a
+newer version of a row keeps it, so compare the nodes afterwards with fold verify --fleet.
+
+The command waits until a running node has taken the artifact. The others follow within a minute, plus the time of
+their download. A store with a scope confirms only the nodes with the same scope, and a store on a mirror only its site.
+
+It refuses if a running node has missed nothing, since that node corrects the others. A stopped node may be too far
+behind the others; start it first.`,
+		1, &f.json, func(ctx context.Context, args []string) error {
+			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error {
+				return p.confirmRows(ctx, f, args[0], prog)
+			})
+		})
+	c.Flags().StringVar(&f.artifacts, "artifacts", "",
+		"`URL` of the object store that the nodes pass to fold.Artifacts (default in NATS)")
+	c.Flags().StringVar(&f.scratch, "scratch", "",
+		"the `folder` for the artifact until it is published (default in or beside the store)")
+	f.changeFlags.add(c)
+	return c
+}
+
+// confirmRun is one run of fold confirm.
+type confirmRun struct {
+	confirmation
+	p     *program
+	flags *confirmFlags
+	prog  *progress
+
+	// These describe the store before the question.
+	facts layout.Facts
+	scope kv.Scope
+	size  uint64
+	live  bool
+	// expired is true for a stopped store that can't resume from its cursor.
+	expired bool
+
+	bucket *natskv.Bucket
+	peers  *heal.Artifacts
+}
+
+func (p *program) confirmRows(ctx context.Context, f *confirmFlags, path string, prog *progress) (err error) {
+	x := &confirmRun{confirmation: confirmation{Path: path, Outcome: confirmDryRun}, p: p, flags: f, prog: prog}
+	if err := x.checkArguments(); err != nil {
+		return err
+	}
+	if err := x.readStore(ctx); err != nil {
+		return err
+	}
+	if err := x.checkStore(); err != nil {
+		return err
+	}
+
+	prog.step("connecting")
+	f.noTTLs = x.facts.Log.AgeLimit > 0 // on a bucket that allows TTLs, only a node with NoTTLs records one
+	conn, bucket, err := f.bind(ctx, p.env, x.Bucket)
+	defer func() { _ = conn.Shutdown(context.WithoutCancel(ctx)) }()
+	if err != nil {
+		return err
+	}
+	x.bucket = bucket
+
+	var outside objects.Store
+	if f.artifacts != "" {
+		prog.step("opening the object store")
+		if outside, err = f.openStore(ctx, p.env, f.artifacts); err != nil {
+			return err
+		}
+		defer func() { err = errors.Join(err, outside.Close()) }()
+	}
+	if err := x.findPeers(conn, outside); err != nil {
+		return err
+	}
+	return x.run(ctx)
+}
+
+func (x *confirmRun) run(ctx context.Context) error {
+	x.prog.step("asking the nodes")
+	if err := x.checkNode(ctx); err != nil {
+		return err
+	}
+	if err := x.checkFleet(ctx); err != nil {
+		return err
+	}
+
+	if !x.flags.dryRun {
+		if nobodyToAsk := !x.flags.yes && x.p.keyboard == nil; nobodyToAsk && !x.p.JSON {
+			fmt.Fprint(x.p.Stderr, cli.EscapeLines(x.text()))
+		}
+		if err := x.p.confirm(ctx, &x.flags.changeFlags, x.text(), x.prog); err != nil {
+			return err
+		}
+
+		began := time.Now()
+		if err := x.publish(ctx); err != nil {
+			return err
+		}
+		if err := x.await(ctx, fleetWait+4*time.Since(began)); err != nil {
+			return err
+		}
+	}
+	x.p.Print(x.confirmation, func(w io.Writer) { fmt.Fprint(w, x.text()) })
+	return nil
+}
+
+func (x *confirmRun) checkArguments() error {
+	if err := checkFolders(x.Path, x.flags.scratch); err != nil {
+		return err
+	}
+	if isArtifact(x.Path) {
+		return cli.Usage("name the directory of a node", "%s is an artifact", x.Path)
+	}
+	if x.flags.artifacts == "" {
+		return nil
+	}
+	return checkRemote(x.flags.artifacts, "any") // the key follows from the store
+}
+
+func (x *confirmRun) readStore(ctx context.Context) (err error) {
+	x.prog.step("opening the store")
+	s, err := openOrCopy(ctx, x.Path, storeAuto, openStore)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, s.Close()) }()
+
+	if x.facts, err = layout.FactsOf(s); err != nil {
+		return err
+	}
+	if x.scope, err = kv.ParseScope(cmp.Or(string(x.facts.Scope), ">")); err != nil {
+		return err
+	}
+	doubt, err := heal.DoubtOf(s)
+
+	_, x.live = s.(*liveCopy)
+	x.size = s.Stats().DiskBytes
+	x.Bucket = x.facts.Bucket
+	x.Scope = x.scope.String()
+	x.Cursor = cursorOf(x.facts.Cursor)
+	x.LostUpTo = doubt.UpTo
+	x.Unconfirmed = doubt.Unconfirmed
+	return err
+}
+
+func (x *confirmRun) findPeers(conn *natskv.Conn, outside objects.Store) error {
+	js, err := conn.JetStream()
+	if err != nil {
+		return err
+	}
+
+	if strings.EqualFold(x.flags.artifacts, natsScheme+"://"+x.Bucket+"-artifacts") {
+		outside = nil // so that a round makes room, as a node's does
+	}
+	node := heal.Config{JS: js, Bucket: x.Bucket, Log: x.bucket, Dir: x.Path, Logger: slog.New(slog.DiscardHandler)}
+	if x.peers, err = heal.NewArtifacts(node, outside, x.scope); err != nil {
+		return err
+	}
+	x.Key = x.peers.Key()
+	return nil
+}
+
+func (x *confirmRun) log() int64 { return x.facts.Log.CreatedUnixNano }
+
+func (x *confirmRun) publish(ctx context.Context) error {
+	scratch, err := x.scratchFolder()
+	if err != nil {
+		return err
+	}
+
+	x.prog.step("waiting for the nodes' export to end")
+	res, err := x.peers.Publish(ctx, x.log(), scratch, x.size, x.export)
+	if err != nil {
+		return err
+	}
+
+	x.Cursor = cursorOf(res.Manifest.Cursor)
+	if res.Ending != rounds.Published {
+		return x.behindArtifact(res.By.Revision)
+	}
+	x.Artifact = artifactOf(&res.Manifest).Name
+	x.Outcome = confirmPublished
+	return nil
+}
+
+// scratchFolder prefers the folder in which the node exports, since a pod may have no other that is writable.
+func (x *confirmRun) scratchFolder() (string, error) {
+	if x.flags.scratch != "" {
+		return x.flags.scratch, nil
+	}
+	if info, err := os.Stat(x.Path); err == nil && info.IsDir() && !isOfAnotherUser(x.Path) {
+		return filepath.Join(x.Path, layout.ArtifactsFolder), nil
+	}
+
+	parent, err := folderOf(x.Path)
+	if strings.HasPrefix(filepath.Base(x.Path), layout.OverlapPrefix) {
+		parent = filepath.Dir(parent) // the node could not remove what a kill leaves in its directory
+	}
+	return parent, err
+}
+
+// export writes the store as an artifact without its doubt. It reads the store anew, since a running node has moved on.
+func (x *confirmRun) export(ctx context.Context, dir string) (m artifact.Manifest, err error) {
+	x.prog.step("exporting")
+	copied := dir + ".copy" // in the round's scratch directory
+	if err := x.copyStore(ctx, copied); err != nil {
+		return m, err
+	}
+
+	s, err := openWritable(filepath.Join(copied, artifact.DataName), storeAuto)
+	if err != nil {
+		return m, err
+	}
+	defer func() { err = errors.Join(err, s.Close()) }()
+
+	facts, err := layout.FactsOf(s)
+	if err != nil {
+		return m, err
+	}
+	missedMore := max(layout.Doubt(facts.Audit), facts.UnmarkedTo) > x.LostUpTo
+	if missedMore || facts.Log.CreatedUnixNano != x.log() {
+		return m, unconfirmable(x.hintCatchUp(), "%s has missed more writes since the command began", x.Path)
+	}
+
+	if err := heal.ClearDoubt(ctx, s); err != nil {
+		return m, err
+	}
+	m, err = artifact.Export(ctx, s, dir, artifact.ExportOptions{})
+	x.prog.step("publishing")
+	return m, err
+}
+
+func (x *confirmRun) copyStore(ctx context.Context, to string) error {
+	s, err := openOrCopy(ctx, x.Path, storeAuto, func(path, kind string) (runtime.Store, error) {
+		return openForExport(path, kind, to)
+	})
+	if err != nil {
+		return err
+	}
+
+	err = os.Mkdir(to, 0o700)
+	if err == nil {
+		err = s.Export(ctx, filepath.Join(to, artifact.DataName))
+	}
+	return errors.Join(err, s.Close())
+}
+
+// await waits until a running node has taken the artifact. Its exports then serve the nodes for which that is too old.
+func (x *confirmRun) await(ctx context.Context, limit time.Duration) error {
+	x.prog.step("waiting for a node to take the artifact")
+	for began := time.Now(); ; {
+		running, err := x.peers.Announce(ctx, x.log())
+		if err == nil && !running && !x.live {
+			return nil
+		}
+
+		var taken bool
+		if err == nil {
+			taken, err = x.taken(ctx)
+		}
+		switch {
+		case taken:
+			x.Outcome = confirmDone
+			return nil
+		case err == nil && time.Since(began) > limit:
+			return x.notTaken(limit)
+		case err == nil:
+			err = backoff.Sleep(ctx, pollInterval)
+		}
+		if err != nil {
+			return fmt.Errorf("the artifact is published; wait for a node to take it: %w", err)
+		}
+	}
+}
+
+func (x *confirmRun) taken(ctx context.Context) (bool, error) {
+	if !x.live {
+		return x.peers.HasCompletePeer(ctx, x.log())
+	}
+
+	s, err := liveStatus(ctx, x.Path)
+	if err != nil {
+		return false, err
+	}
+	onlyGaps := x.facts.Cursor.SeenEvicting && x.facts.Audit.Why != 0 && layout.Doubt(x.facts.Audit) == 0
+	if onlyGaps {
+		return s.Unconfirmed == 0 && s.Owed == "", nil
+	}
+	// On busy keys, an ordinary gap after the artifact may have brought a new reason for an audit.
+	return s.Unconfirmed == 0 && !strings.Contains(s.Owed, kv.AuditListing.String()), nil
+}
+
+func (x *confirmRun) notTaken(limit time.Duration) error {
+	who := "the node still has a doubt"
+	hint := "check that the nodes have fold.Artifacts with this object store and the default repair mode; " +
+		x.p.backquoted("status", x.Path) + " shows whether this one fails to download, or has missed more writes"
+	if !x.live {
+		who = "no running node has taken it"
+		hint = fmt.Sprintf("their doubt or their last start may be later than revision %d, where %s stopped; "+
+			"run the command on the directory of a running node", x.Cursor.Revision, x.Path)
+	}
+
+	err := fmt.Errorf("the artifact is published, but after %v %s", limit.Round(time.Second), who)
+	return &cli.Error{Code: cli.ExitFailed, Err: err, Advice: hint}
+}
+
+func (x *confirmRun) text() string {
+	var b strings.Builder
+	verb := map[string]string{confirmDryRun: "This declares", confirmPublished: "Declared", confirmDone: "Declared"}
+	fmt.Fprintf(&b, "%s the rows in %s correct for the nodes of bucket %q (cursor %s).\n",
+		verb[x.Outcome], x.Path, x.Bucket, revision(x.Cursor))
+
+	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
+	if !x.scope.IsAll() {
+		cli.Line(t, "scope", x.Scope+"; nodes with another scope keep their rows and their doubt")
+	}
+	lost := "nothing up to its cursor, since the store has no doubt"
+	if x.LostUpTo != 0 {
+		lost = fmt.Sprintf("writes and deletes up to revision %d that left the bucket before this node read them",
+			x.LostUpTo)
+	}
+	cli.Line(t, "may be lost", lost)
+	if x.expired {
+		cli.Line(t, "expired", fmt.Sprintf("the store lacks the evicted writes after revision %d; "+
+			"only a node that has missed none of those can take its rows", x.Cursor.Revision))
+	}
+	cli.Line(t, "unconfirmed", unlessZero(x.Unconfirmed,
+		"row, which may have been deleted or changed", "rows, which may have been deleted or changed"))
+
+	compare := x.p.backquoted("verify", "--fleet", "--bucket", x.Bucket) + " shows whether the nodes still differ"
+	switch x.Outcome {
+	case confirmDryRun:
+		cli.Line(t, "other nodes", "those in doubt take these rows, and remove the rows that this store lacks")
+	case confirmPublished:
+		cli.Line(t, "next", "no node has answered, so start this one, then the others; a minute later, "+compare)
+	case confirmDone:
+		cli.Line(t, "next", "the other nodes follow within a minute; then "+compare)
+	}
+	_ = t.Flush() // to a buffer
+	return b.String()
+}

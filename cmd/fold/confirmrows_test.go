@@ -1,0 +1,288 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"net/url"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold"
+	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/sys/shell"
+	"github.com/typedfold/fold/internal/testkit"
+	naturalv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1"
+	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
+	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/internal/testkit/nodetest"
+	"github.com/typedfold/fold/runtime/artifact/objects"
+	"github.com/typedfold/fold/runtime/artifact/objects/dir"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/natskv"
+)
+
+// bounded is a bucket that holds about 25 rows, and the nodes that keep more.
+type bounded struct {
+	*world
+	t *testing.T
+	// sites is the bucket that is written: the nodes' own, or its origin.
+	sites   *natskv.Bucket
+	options []fold.Option
+	written int
+}
+
+// keeper is a node of a bounded bucket.
+type keeper struct {
+	*nodetest.DB
+	dir     string
+	options []fold.Option
+}
+
+// overrun is a number of rows that does not fit in the bucket.
+const overrun = 200
+
+var boundedConfig = natskv.BucketConfig{MaxBytes: 8 << 10, DiscardOld: true}
+
+func newBounded(t *testing.T) *bounded {
+	testkit.Long(t)
+	t.Parallel()
+	w := newWorld(t, boundedConfig, natstest.Options{})
+	return &bounded{world: w, t: t, sites: w.bucket, options: keeping()}
+}
+
+func keeping(outside ...objects.Store) []fold.Option {
+	return []fold.Option{fold.Artifacts(outside...), fold.KeptRowsExist()}
+}
+
+func (b *bounded) add(options ...fold.Option) *keeper {
+	n := &keeper{dir: b.t.TempDir(), options: options}
+	b.start(n)
+	return n
+}
+
+func (b *bounded) start(n *keeper) {
+	options := append([]fold.Option{nodetest.NoBallast}, b.options...)
+	n.DB = nodetest.Open(b.t, b.srv, n.dir, append(options, n.options...)...)
+}
+
+// write adds rows, slowly enough for some nodes to read them all.
+func (b *bounded) write(ctx context.Context, rows int, readers ...*keeper) error {
+	for range rows {
+		v, err := naturalv1fold.NewSiteWriter(b.sites).Put(ctx, nodetest.Site(b.written))
+		for i := 0; i < len(readers) && err == nil && b.written%10 == 9; i++ {
+			err = readers[i].WaitApplied(ctx, kv.Revision(v.Seq()))
+		}
+		if err != nil {
+			return err
+		}
+		b.written++
+	}
+	return nil
+}
+
+// loseWrites gives the nodes rows, and overruns the bucket while all are down. It returns the last revision.
+func (b *bounded) loseWrites(nodes ...*keeper) uint64 {
+	ctx := testkit.Context(b.t)
+	testkit.Must(b.t, b.write(ctx, overrun, nodes...))
+	for _, n := range nodes {
+		testkit.Must(b.t, n.Close())
+	}
+
+	testkit.Must(b.t, b.write(ctx, overrun))
+	testkit.Eventually(b.t, "the bucket has the writes", func() bool {
+		return testkit.Value(b.bucket.Info(ctx)).Last == uint64(b.written)
+	})
+	return uint64(b.written)
+}
+
+// doubt starts the nodes after a loss.
+func (b *bounded) doubt(nodes ...*keeper) {
+	for _, n := range nodes {
+		b.start(n)
+		testkit.Eventually(b.t, "the node is live and has unconfirmed rows", func() bool {
+			s := n.Status()
+			return s.Unconfirmed > 0 && s.Ready() == nil && !s.CatchingUp && s.Applied >= s.Head
+		})
+	}
+}
+
+// wantSure waits until the nodes have no doubt and no pending audit.
+func (b *bounded) wantSure(nodes ...*keeper) {
+	b.t.Helper()
+	for i, n := range nodes {
+		testkit.Eventually(b.t, fmt.Sprintf("node %d has no doubt", i), func() bool {
+			s := n.Status()
+			return s.Unconfirmed == 0 && s.Owed == ""
+		})
+	}
+}
+
+// updateOld writes the evicted row i on the condition that it has not changed.
+func (n *keeper) updateOld(t *testing.T, i int) error {
+	site := nodetest.Site(i)
+	key := naturalv1fold.SiteKey{Tenant: site.GetTenant(), Host: site.GetHost()}
+	keep := func(_ *naturalv1.Site, exists bool) (*naturalv1.Site, error) {
+		if !exists {
+			t.Errorf("got no row %d, want the kept one", i)
+		}
+		return site, nil
+	}
+	_, err := n.Tables.Site.Mutate(testkit.Context(t), key, keep)
+	return err
+}
+
+func (b *bounded) lastRevision(bucket string) uint64 {
+	return testkit.Value(b.js.Stream(testkit.Context(b.t), "KV_"+bucket)).CachedInfo().State.LastSeq
+}
+
+func TestConfirmEndsTheDoubtOfAllNodes(t *testing.T) {
+	b := newBounded(t)
+	first, second := b.add(), b.add()
+	last := b.loseWrites(first, second)
+	holdsAll(t, b.expect(t, cli.ExitFailed, "confirm", first.dir, "--yes"), "has expired", "start this one")
+	b.doubt(first, second)
+
+	lost := fmt.Sprint("up to revision ", last)
+	holdsAll(t, b.expect(t, cli.ExitUsage, "confirm", first.dir), lost, "200 rows", "needs confirmation")
+	holdsAll(t, b.expect(t, cli.ExitOK, "confirm", first.dir, "--dry-run"), lost)
+	holdsAll(t, b.expect(t, cli.ExitOK, "restore-bucket", first.dir, "--dry-run"), "has 200 unconfirmed rows")
+	holdsAll(t, b.expect(t, cli.ExitOK, "status", first.dir), "fold confirm "+shell.Path(first.dir))
+	holdsAll(t, b.expect(t, cli.ExitOK, "artifacts", "nats://test-artifacts", "--key", "test", "--json"), "listing")
+	if err := second.updateOld(t, 0); err == nil {
+		t.Fatal("got no error from a conditional write of an unconfirmed row, want a refusal")
+	}
+
+	holdsAll(t, b.expect(t, cli.ExitOK, "confirm", first.dir, "--yes"), "Declared", lost, "fold verify --fleet")
+	if s := first.Status(); s.Unconfirmed != 0 || s.Owed != "" {
+		t.Errorf("got %d unconfirmed rows and the audit %q after the command, want neither", s.Unconfirmed, s.Owed)
+	}
+	if got := b.lastRevision("test"); got != last {
+		t.Errorf("got the last revision %d, want %d: the command writes nothing to the bucket", got, last)
+	}
+
+	third := b.add()
+	b.wantSure(first, second, third)
+	b.expect(t, cli.ExitOK, "diff", first.dir, second.dir)
+	b.expect(t, cli.ExitOK, "diff", first.dir, third.dir)
+	for i, n := range []*keeper{first, second, third} {
+		testkit.Must(t, n.updateOld(t, i))
+	}
+}
+
+func TestConfirmOnABusyBucketWithAnOutsideStore(t *testing.T) {
+	b, s := newBounded(t), newShelf(t)
+	b.options = keeping(testkit.Value(dir.Open(s.dir, dir.Options{})))
+	first, second := b.add(), b.add()
+	b.loseWrites(first, second)
+	b.doubt(first, second)
+
+	ctx, stop := context.WithCancel(testkit.Context(t))
+	ended := make(chan error, 1)
+	go func() { ended <- b.write(ctx, 1<<30, first, second) }()
+	defer func() {
+		stop()
+		<-ended
+	}()
+
+	holdsAll(t, b.expect(t, cli.ExitFailed, "confirm", first.dir, "--yes"), "published no artifact", "add --artifacts")
+	b.expect(t, cli.ExitOK, "confirm", first.dir, "--yes", "--artifacts", s.url)
+	b.wantSure(first, second)
+	testkit.Must(t, second.updateOld(t, 0))
+	if len(ended) > 0 {
+		t.Error("the writer has ended, want a busy bucket until here")
+	}
+}
+
+func TestConfirmOfAStoppedNodeKeepsToItsScope(t *testing.T) {
+	b := newBounded(t)
+	odd, even := b.add(fold.Scope("site.t1.")), b.add(fold.Scope("site.t0."))
+	b.loseWrites(odd, even)
+	b.doubt(odd, even)
+	testkit.Must(t, odd.Close())
+
+	holdsAll(t, b.expect(t, cli.ExitOK, "confirm", odd.dir, "--yes"), "site.t1.", "no node has answered")
+	b.start(odd)
+	b.wantSure(odd, b.add(fold.Scope("site.t1.")))
+	testkit.Must(t, odd.updateOld(t, 1))
+
+	if got := even.Status().Unconfirmed; got != overrun/2 {
+		t.Errorf("got %d unconfirmed rows in the other scope, want %d", got, overrun/2)
+	}
+}
+
+func TestConfirmRefusesWhileANodeHasEveryWrite(t *testing.T) {
+	b := newBounded(t)
+	complete := b.add()
+	b.options = nil // so that the other node gets no artifact
+	away := b.add()
+
+	ctx := testkit.Context(t)
+	testkit.Must(t, b.write(ctx, overrun, complete, away))
+	testkit.Must(t, away.Close())
+	testkit.Must(t, b.write(ctx, overrun, complete))
+	b.doubt(away)
+
+	holdsAll(t, b.expect(t, cli.ExitFailed, "confirm", away.dir, "--yes"), "another node has no doubt")
+}
+
+func TestConfirmOnAMirror(t *testing.T) {
+	testkit.Long(t)
+	t.Parallel()
+	hub := newWorld(t, boundedConfig, natstest.Options{Domain: "hub", Tune: func(o *server.Options) {
+		o.LeafNode.Host = "127.0.0.1"
+		o.LeafNode.Port = -1
+	}})
+	leafPort := testkit.Value(natstest.Raw(hub.srv).Varz(nil)).LeafNode.Port
+	site := &world{srv: natstest.New(t, natstest.Options{Domain: "site", Tune: func(o *server.Options) {
+		o.ServerName = "site"
+		remote := &url.URL{Scheme: "nats", Host: fmt.Sprint("127.0.0.1:", leafPort)}
+		o.LeafNode.Remotes = []*server.RemoteLeafOpts{{URLs: []*url.URL{remote}}}
+	}})}
+	site.js = testkit.Value(jetstream.New(nodetest.Connect(t, site.srv)))
+	testkit.Retry(t, func() error {
+		_, err := site.js.Conn().Request("$JS.hub.API.INFO", nil, time.Second)
+		return err
+	})
+	site.expect(t, cli.ExitOK, "bucket", "create", "test", "--mirror-domain", "hub", "--with", "none")
+	site.bucket = testkit.Value(natskv.Bind(testkit.Context(t), site.js, "test", natskv.BucketConfig{}))
+
+	b := &bounded{world: site, t: t, sites: hub.bucket, options: keeping()}
+	first, second := b.add(), b.add()
+	b.loseWrites(first, second)
+	b.doubt(first, second)
+
+	holdsAll(t, hub.expect(t, cli.ExitFailed, "confirm", first.dir, "--yes"), "does not follow this bucket", "--domain")
+
+	// A stopped node's rows serve the running ones.
+	testkit.Must(t, first.Close())
+	holdsAll(t, b.expect(t, cli.ExitOK, "confirm", first.dir, "--yes"), "the other nodes follow")
+	b.start(first)
+	b.wantSure(first, second, b.add())
+}
+
+func TestConfirmRefusesWhatNoNodeWouldTake(t *testing.T) {
+	t.Parallel()
+	w := abc(t)
+	old, export := w.fold(t, storePebble)
+	holdsAll(t, w.expect(t, cli.ExitUsage, "confirm", export, "--yes"), "is an artifact")
+	holdsAll(t, w.expect(t, cli.ExitUsage, "confirm", old, "--yes", "--bucket", "other"), "leave out --bucket")
+	holdsAll(t, w.expect(t, cli.ExitUsage, "confirm", old, "--yes", "--artifacts", "folder"), "file://")
+	holdsAll(t, w.expect(t, cli.ExitFailed, "confirm", old, "--yes"), "published no artifact", "fold.Artifacts()")
+
+	w.put(t, "d")
+	s := newShelf(t)
+	newer, _ := w.fold(t, storeLog)
+	r := run(t, nil, "confirm", newer, "-y", "--artifacts", s.url, "--server", w.srv.URL(), "--json")
+	got := read[confirmation](t, r)
+	if got.Outcome != confirmPublished || got.Key != "test" || got.Cursor.Revision != 4 || got.LostUpTo != 0 {
+		t.Errorf("got %+v, want a store without doubt published under the key test at revision 4", got)
+	}
+	holdsAll(t, w.expect(t, cli.ExitFailed, "confirm", old, "--yes", "--artifacts", s.url),
+		"at revision 3, behind the newest artifact, which is at revision 4")
+
+	w.replace(t)
+	holdsAll(t, w.expect(t, cli.ExitFailed, "confirm", old, "--yes"), "does not follow this bucket")
+}

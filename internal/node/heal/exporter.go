@@ -308,9 +308,7 @@ func (e *exporter) consider(ctx context.Context, request *string) (again time.Du
 	if err != nil || request != nil && *request != n.name {
 		return 0, err
 	}
-	if !removed && e.settlesFrom(n, own) {
-		return minLease, nil
-	}
+	settles := !removed && e.settlesFrom(n, own)
 	if request == nil && !isDue && e.unreplaced == nil {
 		if own.doubt != 0 && (n.doubt != 0 || n.at.Revision < max(own.doubt, e.since) || e.Source.damage(n.name) != nil) { // no artifact can settle the doubt yet
 			return e.askForBetter(ctx, own, n)
@@ -324,6 +322,9 @@ func (e *exporter) consider(ctx context.Context, request *string) (again time.Du
 				return 0, err
 			}
 		}
+	}
+	if settles {
+		return minLease, nil
 	}
 	// A node with a doubt gets a request only from a peer that has found the artifact unusable.
 	if !protocol.ExportImproves(own.doubt, n.doubt, request == nil && !removed && n.restores(0, info)) {

@@ -236,8 +236,10 @@ func TestIncompleteArtifactCostsNoRows(t *testing.T) {
 	g := p.newest(whole)
 	p.put(peerRows+3, peerRows+4)
 	p.evict(old, empty, expired)
-	subject := fmt.Sprintf("_FOLD.test.export.test_%d_%d", g.Manifest.Log.CreatedUnixNano, peerRows+2)
-	testkit.Must(t, p.js.Conn().PublishRequest(subject, "_FOLD.test.exporting.x", []byte(g.Name)))
+	for _, group := range []any{peerRows + 2, "any"} { // the incomplete nodes leave their group once they have settled
+		subject := fmt.Sprintf("_FOLD.test.export.test_%d_%v", g.Manifest.Log.CreatedUnixNano, group)
+		testkit.Must(t, p.js.Conn().PublishRequest(subject, "_FOLD.test.exporting.x", []byte(g.Name)))
+	}
 	if next := p.newest(func(next transport.Generation) bool { return next.Name != g.Name }); !whole(next) {
 		t.Fatalf("artifact %s, with the pending audit %v, has replaced a whole one", next.Name, next.Manifest.Owed)
 	}

@@ -109,6 +109,13 @@ func (b *bounded) doubt(nodes ...*keeper) {
 	}
 }
 
+// awaitArtifact waits until the nodes have published an artifact in NATS, by which the command finds their store.
+func (b *bounded) awaitArtifact(n *keeper) {
+	testkit.Eventually(b.t, "a dry run succeeds", func() bool {
+		return run(b.t, nil, "confirm", n.dir, "--dry-run", "--server", b.srv.URL()).code == cli.ExitOK
+	})
+}
+
 // wantSure waits until the nodes have no doubt and no pending audit.
 func (b *bounded) wantSure(nodes ...*keeper) {
 	b.t.Helper()
@@ -142,8 +149,10 @@ func TestConfirmEndsTheDoubtOfAllNodes(t *testing.T) {
 	b := newBounded(t)
 	first, second := b.add(), b.add()
 	last := b.loseWrites(first, second)
-	holdsAll(t, b.expect(t, cli.ExitFailed, "confirm", first.dir, "--yes"), "has expired", "start this one")
+	holdsAll(t, b.expect(t, cli.ExitFailed, "confirm", first.dir, "--yes", "--artifacts", "nats://test-artifacts"),
+		"has expired", "start this one")
 	b.doubt(first, second)
+	b.awaitArtifact(first)
 
 	lost := fmt.Sprint("up to revision ", last)
 	holdsAll(t, b.expect(t, cli.ExitUsage, "confirm", first.dir), lost, "200 rows", "needs confirmation")
@@ -201,6 +210,7 @@ func TestConfirmOfAStoppedNodeKeepsToItsScope(t *testing.T) {
 	odd, even := b.add(fold.Scope("site.t1.")), b.add(fold.Scope("site.t0."))
 	b.loseWrites(odd, even)
 	b.doubt(odd, even)
+	b.awaitArtifact(odd)
 	testkit.Must(t, odd.Close())
 
 	holdsAll(t, b.expect(t, cli.ExitOK, "confirm", odd.dir, "--yes"), "site.t1.", "no node has answered")
@@ -225,7 +235,8 @@ func TestConfirmRefusesWhileANodeHasEveryWrite(t *testing.T) {
 	testkit.Must(t, b.write(ctx, overrun, complete))
 	b.doubt(away)
 
-	holdsAll(t, b.expect(t, cli.ExitFailed, "confirm", away.dir, "--yes"), "another node has no doubt")
+	out := b.expect(t, cli.ExitFailed, "confirm", away.dir, "--yes", "--artifacts", "nats://test-artifacts")
+	holdsAll(t, out, "another node has no doubt")
 }
 
 func TestConfirmOnAMirror(t *testing.T) {
@@ -253,6 +264,7 @@ func TestConfirmOnAMirror(t *testing.T) {
 	first, second := b.add(), b.add()
 	b.loseWrites(first, second)
 	b.doubt(first, second)
+	b.awaitArtifact(first)
 
 	holdsAll(t, hub.expect(t, cli.ExitFailed, "confirm", first.dir, "--yes"), "does not follow this bucket", "--domain")
 

@@ -103,8 +103,19 @@ func (a *Artifacts) HasPeer(ctx context.Context, log int64) (bool, error) {
 	return r.came, err
 }
 
-// HasCompletePeer reports whether an exporter runs that covers the scope and lacks no evicted update.
+// HasCompletePeer reports whether an exporter runs that covers the scope and lacks no evicted update. It asks
+// twice, since a node that has just found a doubt takes a moment to leave the group of those without.
 func (a *Artifacts) HasCompletePeer(ctx context.Context, log int64) (bool, error) {
+	if came, err := a.askCompletePeers(ctx, log); !came || err != nil {
+		return false, err
+	}
+	if err := backoff.Sleep(ctx, 2*busyEvery); err != nil {
+		return false, err
+	}
+	return a.askCompletePeers(ctx, log)
+}
+
+func (a *Artifacts) askCompletePeers(ctx context.Context, log int64) (came bool, err error) {
 	for _, s := range a.Source.series {
 		if r, err := a.ask(ctx, s, log, group(0), noArtifact); r.came || err != nil {
 			return r.came, err

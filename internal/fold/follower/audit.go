@@ -299,6 +299,11 @@ func (f *Follower) routineUntil(s *Status) time.Time {
 	if needsArtifact && f.unaffectedByTTLs() {
 		return s.pendingSince.Add(neverOverdue)
 	}
+	// On a bounded log no audit clears even the gaps of an ordinary restart.
+	isOrdinary := why&kv.AuditListing == 0 && !f.log.purgeSeen.Load()
+	if needsArtifact && isOrdinary && f.hasKeptRows(f.log.latest.Load()) {
+		return s.pendingSince.Add(neverOverdue)
+	}
 	if needsArtifact || f.log.purgeSeen.Load() {
 		return time.Time{}
 	}

@@ -7,8 +7,8 @@ import (
 )
 
 // MayGetKeptRows reports whether the store may yet get rows that the log has already evicted. That is so until an open
-// watch has shown that no repair is needed, and while the follower is far behind that watch. A pending audit does not
-// count, since it can last for good.
+// watch has shown that no repair is needed, while the follower is far behind that watch, and while a mirror lacks its
+// origin. A pending audit does not count, since it can last for good.
 //
 // Call it before reading the store: a repair commits its rows before it ends.
 func (f *Follower) MayGetKeptRows() bool {
@@ -18,6 +18,10 @@ func (f *Follower) MayGetKeptRows() bool {
 	if s.Phase != machine.PhaseWatching {
 		settingsUnread := latest.at.IsZero()
 		return settingsUnread || policy.HasKeptRows()
+	}
+
+	if latest.info.Mirror && !latest.info.Connected { // a write can reach the origin minutes before the mirror does
+		return policy.HasKeptRows()
 	}
 
 	var behind time.Duration

@@ -25,13 +25,17 @@ func TestFormatOfMetaRecords(t *testing.T) {
 		"M.caught-up":  "60000000000",
 		"M.load-doubt": "12",
 		"M.large-keys": strings.Repeat("\x01", 1024),
+		"M.purge-seen": "1",
 	}
 	batch := store.Batch{Ops: []store.Op{{Key: []byte("M.log"), Value: []byte("\x01\xac\x02\x00")}}} // created at 150
+	audit := kv.PendingAudit{Why: kv.AuditMarkers, At: 15}
+	batch.Ops = append(batch.Ops, store.Op{Key: store.MetaKey(store.MetaPendingAudit), Value: audit.AppendBytes(nil)})
 	for key, value := range released {
 		batch.Ops = append(batch.Ops, store.Op{Key: []byte(key), Value: []byte(value)})
 	}
 
 	cursor := kv.CursorAt(15)
+	cursor.SeenEvicting = true
 	s := testkit.Value(logstore.Open(filepath.Join(t.TempDir(), "store"), logstore.Options{Durability: logstore.None}))
 	defer func() { testkit.Must(t, s.Close()) }()
 	testkit.Must(t, s.Apply(t.Context(), &batch, cursor))

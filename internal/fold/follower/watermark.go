@@ -25,8 +25,8 @@ const (
 	lastWatermarkWait = 250 * time.Millisecond
 )
 
-// needsWatermark reports whether the age of a gap decides if the fold has lost rows.
-func (f *Follower) needsWatermark(r *reading) bool {
+// hasKeptRows reports whether the fold keeps the rows that a bounded log evicts.
+func (f *Follower) hasKeptRows(r *reading) bool {
 	return f.cfg.Store != nil && !f.cfg.Tables.Mirror && r.policy().Bounded()
 }
 
@@ -34,7 +34,7 @@ func (f *Follower) needsWatermark(r *reading) bool {
 func (f *Follower) saveWatermark(ow *openWatch) {
 	maxAge := f.log.risk.MaxAge()
 	isDue := maxAge != eviction.Unlimited && ow.watermark.UnixNano-ow.savedAt >= maxAge.Nanoseconds()/watermarksPerMaxAge
-	if isDue && f.needsWatermark(ow.reading) {
+	if isDue && f.hasKeptRows(ow.reading) {
 		ow.savedAt = ow.watermark.UnixNano
 		layout.SaveWatermark(f.cfg.Store, ow.reading.info.Created.UnixNano(), ow.watermark)
 	}
@@ -44,7 +44,7 @@ func (f *Follower) saveWatermark(ow *openWatch) {
 func (f *Follower) saveLastWatermark() {
 	latest := f.log.latest.Load()
 	shortLived := f.log.risk.Floor().Life < time.Minute && latest.policy().ByTTL()
-	if !shortLived || !f.needsWatermark(latest) || latest.info.Mirror || f.draft.WatchErr != nil {
+	if !shortLived || !f.hasKeptRows(latest) || latest.info.Mirror || f.draft.WatchErr != nil {
 		return
 	}
 
@@ -57,15 +57,16 @@ func (f *Follower) saveLastWatermark() {
 	}
 }
 
-// gapIsYoung reports whether no TTL can have ended among the messages that the watch has just skipped. before is
-// ow.gaps as it was before that delivery.
-func (f *Follower) gapIsYoung(ow *openWatch, before *gapDetector) bool {
-	writtenAt := before.lastNano
+// gapTimes returns a server time before which nothing was written that the watch has just skipped, and the server's
+// present time. Each is 0 if unknown. before is ow.gaps as it was before that delivery.
+func (ow *openWatch) gapTimes(before *gapDetector) (writtenAt, now int64) {
+	writtenAt = before.lastNano
 	if ow.watermark.Revision < before.next { // it can be ahead of updates that were held back
 		writtenAt = max(writtenAt, ow.watermark.UnixNano)
 	}
 
-	opened := ow.reading
-	now := opened.info.ServerTime.Add(time.Since(opened.at))
-	return !opened.info.ServerTime.IsZero() && f.log.risk.Gap(0, writtenAt).Young(now.UnixNano())
+	if opened := ow.reading; !opened.info.ServerTime.IsZero() {
+		now = opened.info.ServerTime.Add(time.Since(opened.at)).UnixNano()
+	}
+	return writtenAt, now
 }

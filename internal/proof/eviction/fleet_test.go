@@ -165,6 +165,7 @@ func (f *fleet) add(name, bucket string) *member {
 func (f *fleet) start(m *member) {
 	configure := func(c *fold.Config) {
 		c.BucketName = m.bucket
+		c.NATS.NoTTLs = f.noTTLs
 		c.HTTP.NoSocket = true
 		c.Store.Memory = &pebblestore.Memory{Bytes: 4 << 20}
 	}
@@ -235,6 +236,7 @@ func (f *fleet) replace(m *member) {
 
 	peers := f.peers(m)
 	m.steady = slices.ContainsFunc(peers, f.reachable) && !slices.ContainsFunc(peers, isUnsteady)
+	m.steady = m.steady && !f.mayHaveTTLs() // the time since the artifact counts as an absence
 	m.complete = 0
 	f.start(m)
 }

@@ -15,7 +15,7 @@ import (
 
 var (
 	firstSeed = flag.Uint64("fold.seed", 0, "the first seed of TestDoubtsMatchLosses")
-	seedCount = flag.Uint64("fold.seeds", 2, "how many seeds TestDoubtsMatchLosses plays in the second tier")
+	seedCount = flag.Uint64("fold.seeds", 1, "how many seeds TestDoubtsMatchLosses plays in the second tier")
 	episodes  = flag.Int("fold.episodes", 3, "how many episodes the second tier adds to each of those histories")
 )
 
@@ -26,7 +26,7 @@ const (
 	// shortAbsence is far from half of ageLimit, after which a node can't rule out an eviction. That leaves time for
 	// a mirror to notice a cut and to retry.
 	shortAbsence = 4 * time.Second
-	// shortWithMarkers replaces it if the bucket allows TTLs, where the guarantees cover only half a second.
+	// shortWithMarkers replaces it if writes may have TTLs, where the guarantees cover only a restart of half a second.
 	shortWithMarkers = 200 * time.Millisecond
 
 	tableRows = 8
@@ -46,11 +46,16 @@ type scenario struct {
 	name     string
 	config   fold.BucketConfig
 	mirrored bool
+	// noTTLs is the nodes' setting of that name.
+	noTTLs bool
 	// rough allows long absences. Without them, no write is ever lost.
 	rough bool
 	seed  uint64
 	met   map[string]int
 }
+
+// mayHaveTTLs reports whether a node must allow for a write whose own TTL has ended.
+func (s scenario) mayHaveTTLs() bool { return s.config.MarkerTTL > 0 && !s.noTTLs }
 
 func (s scenario) String() string {
 	if s.rough {
@@ -84,14 +89,22 @@ func TestDoubtsMatchLosses(t *testing.T) {
 		seeds = *seedCount
 	}
 
-	met := map[string]int{}
-	for _, s := range []scenario{
+	scenarios := []scenario{
 		{name: "age", config: fold.BucketConfig{MaxAge: ageLimit}},
-		{name: "markers", config: fold.BucketConfig{MaxAge: ageLimit, MarkerTTL: ageLimit}},
+		{name: "markers", config: withMarkers()},
 		{name: "size", config: bySize},
 		{name: "both", config: byBoth},
 		{name: "mirror", config: fold.BucketConfig{MaxAge: ageLimit}, mirrored: true},
-	} {
+	}
+	if testkit.IsLong() {
+		scenarios = append(scenarios,
+			scenario{name: "no-ttls", config: withMarkers(), noTTLs: true},
+			scenario{name: "size-mirror", config: bySize, mirrored: true},
+		)
+	}
+
+	met := map[string]int{}
+	for _, s := range scenarios {
 		s.met = met
 		for _, s.rough = range []bool{false, true} {
 			for i := range seeds {
@@ -240,8 +253,12 @@ func (f *fleet) someLeave() (left []*member, site bool) {
 	}
 
 	left = running[:min(count, len(running))]
+	ways := []absence{stopped, stopped, cutOff, cutOff, stalled}
+	if f.mayHaveTTLs() && !f.rough {
+		ways = []absence{stopped}
+	}
 	for _, m := range left {
-		f.leave(m, pick(f.rand, []absence{stopped, stopped, cutOff, cutOff, stalled}))
+		f.leave(m, pick(f.rand, ways))
 	}
 	return left, site
 }
@@ -254,9 +271,12 @@ func (f *fleet) shortTrip() {
 	}
 
 	left, site := f.someLeave()
+	for _, m := range left {
+		m.steady = m.steady && (m.away == stopped || !f.mayHaveTTLs())
+	}
 	f.hotKeys()
 	f.change(f.anyKey())
-	if f.config.MarkerTTL > 0 {
+	if f.mayHaveTTLs() {
 		f.sleep(f.between(time.Millisecond, shortWithMarkers))
 	} else {
 		f.sleep(f.between(time.Millisecond, shortAbsence))

@@ -43,7 +43,7 @@
 //
 // The others are described where they are written:
 //
-//	follower    mirrored, aging, caught-up, load-doubt, large-keys
+//	follower    mirrored, aging, caught-up, load-doubt, large-keys, purge-seen
 //	rowcodec    rejected, and each table's count. and secret.
 //	migrate     each table's schema., fields., owned. and earlier.
 //	index       index., for each index that is built, and for the rules that each table's rows have passed

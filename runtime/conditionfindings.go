@@ -234,7 +234,8 @@ func findUncounted(s *inspection) {
 	case s.Fleet != nil && s.Fleet.Error != "":
 		s.add(s.Fleet.Hint, "the roster has no recent heartbeat of this node: %s", s.Fleet.Error)
 	case s.Unconfirmed > 0:
-		s.add("write or delete those rows, or publish an artifact from another node", "the node has joined its fleet with %d unconfirmed rows, which may have been deleted", s.Unconfirmed)
+		s.add("publish an artifact from another node; if all nodes have this doubt, see `fold confirm --help`",
+			"the node has joined its fleet with %d unconfirmed rows, which may have been deleted", s.Unconfirmed)
 	default:
 		s.add("", "the node needs a recent heartbeat, and what the bucket held when it joined its fleet: %s", s.progress())
 	}

@@ -39,10 +39,10 @@ func evictionOf(f *Fold) eviction.Policy {
 	return eviction.Of(f.follower.Retention()).Remembering(f.Cursor())
 }
 
-// isBounded reports whether the fold may keep rows that its bucket lacks.
-func isBounded(f *Fold) bool { return evictionOf(f).HasKeptRows() }
+// hasKeptRows reports whether the fold may keep rows that its bucket lacks.
+func hasKeptRows(f *Fold) bool { return evictionOf(f).HasKeptRows() }
 
-// mayEvict is like isBounded, but TTLs count too.
+// mayEvict is like hasKeptRows, but TTLs count too.
 func mayEvict(f *Fold) bool { return evictionOf(f).EvictsOrDid() }
 
 // header returns the newest record of a key without its value. Its version is unknown if there is none.
@@ -60,7 +60,7 @@ func (t *table) header(key string) (store.Record, error) {
 func mayKeep(f *Fold, t *table, key string) bool {
 	row, err := t.header(key)
 	if err != nil {
-		return isBounded(f)
+		return hasKeptRows(f)
 	}
 	return !row.Version.IsUnknown()
 }
@@ -266,7 +266,7 @@ func warnIfKept(ctx context.Context, f *Fold, t *table, key string) {
 	}
 
 	hint := hintDropRows
-	if isBounded(f) {
+	if hasKeptRows(f) {
 		hint = "to have all writes see such rows, pass fold.Artifacts() and fold.KeptRowsExist() to Open; " + hint
 	}
 	f.sink.log.Warn("fold: a write treats a row as absent because the bucket has evicted it, but nodes still serve it",

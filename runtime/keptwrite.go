@@ -92,7 +92,7 @@ func sendBy(ctx context.Context, deadline time.Time, send plan.Send, ops []kv.Ba
 func (k *keptWrite) warnOfCreates(ctx context.Context) {
 	for i := range k.ops {
 		op := &k.ops[i]
-		if op.Kind != kv.BatchCreate || k.f.o.KeptRowsExist || !isBounded(k.f) {
+		if op.Kind != kv.BatchCreate || k.f.o.KeptRowsExist || !hasKeptRows(k.f) {
 			continue
 		}
 		t := k.tableOf(op.Key)

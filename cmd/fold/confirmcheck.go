@@ -80,8 +80,8 @@ func (x *confirmRun) checkFleet(ctx context.Context) error {
 	if running, err := x.peers.HasPeer(ctx, x.log()); running || err != nil {
 		return err
 	}
-	return unconfirmable(x.hintCatchUp(), "the cursor of %s has expired at revision %d, so it may lack later writes too",
-		x.Path, x.Cursor.Revision)
+	return unconfirmable(x.hintCatchUp(),
+		"the cursor of %s has expired at revision %d, so it may lack later writes too", x.Path, x.Cursor.Revision)
 }
 
 func (x *confirmRun) behindArtifact(newest uint64) error {

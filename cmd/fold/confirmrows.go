@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/internal/node/heal"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/sys/backoff"
@@ -59,7 +60,7 @@ func (p *program) confirmVerb() *cobra.Command {
 	c := p.verb("confirm DIR", "Declare one node's rows correct, to end a doubt that all nodes have",
 		`Declare the rows of a running or stopped node correct, after all nodes have missed evicted writes.
 Those writes are lost for good: a row may keep an older value, be missing, or remain although it was deleted.
-The command shows which revisions that concerns, and asks.
+The command shows which revisions may be lost, and asks for confirmation.
 
 It publishes the rows as an artifact without unconfirmed rows or a pending audit, and writes nothing to the bucket.
 The nodes need fold.Artifacts. They take the rows that they lack, and remove those that DIR lacks. A node that has a
@@ -115,7 +116,8 @@ func (p *program) confirmRows(ctx context.Context, f *confirmFlags, path string,
 	}
 
 	prog.step("connecting")
-	f.noTTLs = x.facts.Log.AgeLimit > 0 // on a bucket that allows TTLs, only a node with NoTTLs records one
+	// On a bucket that allows TTLs, only a node with NoTTLs records that messages stay for long.
+	f.noTTLs = x.facts.Log.AgeLimit > 0 || x.facts.Log.Floor.Life > eviction.ShortestTTL
 	conn, bucket, err := f.bind(ctx, p.env, x.Bucket)
 	defer func() { _ = conn.Shutdown(context.WithoutCancel(ctx)) }()
 	if err != nil {
@@ -368,9 +370,12 @@ func (x *confirmRun) notTaken(limit time.Duration) error {
 
 func (x *confirmRun) text() string {
 	var b strings.Builder
-	verb := map[string]string{confirmDryRun: "This declares", confirmPublished: "Declared", confirmDone: "Declared"}
+	verb := "Declared"
+	if x.Outcome == confirmDryRun {
+		verb = "This declares"
+	}
 	fmt.Fprintf(&b, "%s the rows in %s correct for the nodes of bucket %q (cursor %s).\n",
-		verb[x.Outcome], x.Path, x.Bucket, revision(x.Cursor))
+		verb, x.Path, x.Bucket, revision(x.Cursor))
 
 	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 	if !x.scope.IsAll() {

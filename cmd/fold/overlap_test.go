@@ -13,7 +13,10 @@ func TestCommandsFindTheStoreOfAnOverlap(t *testing.T) {
 	if err := os.Mkdir(store, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	takeStores := []string{"rows", "log", "revert", "put-back", "restore-bucket", "adopt-log", "confirm", "inspect", "verify", "export", "import", "convert", "diff", "repair"}
+	takeStores := []string{
+		"rows", "log", "revert", "put-back", "restore-bucket", "adopt-log", "confirm",
+		"inspect", "verify", "export", "import", "convert", "diff", "repair",
+	}
 	for _, c := range new(program).root().Commands() {
 		want := []string{dir, dir}
 		if slices.Contains(takeStores, c.Name()) {

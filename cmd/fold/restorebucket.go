@@ -182,7 +182,8 @@ func (p *program) warnOfUnconfirmed(s store.Store, path string) error {
 		rows = plural(d.Unconfirmed, "unconfirmed row")
 	}
 	fmt.Fprintf(p.Stderr, "fold: warning: the store has %s, so this may undo deletes and writes that its node missed; "+
-		"use a node without unconfirmed rows, or check them with %s; to only end the doubt, see `fold confirm --help`\n",
+		"use a node without unconfirmed rows, or check them with %s; "+
+		"to only end the doubt, see `fold confirm --help`\n",
 		rows, p.backquoted("rows", path, "--unconfirmed"))
 	return nil
 }

@@ -18,8 +18,8 @@ import "github.com/typedfold/fold/runtime/kv"
 func LeavesRow(last kv.Op) bool { return last == 0 || last == kv.OpAgedOut }
 
 // KeepsDoubtfulRow reports whether a restore keeps a row that may have been evicted or deleted. last is the operation
-// of the key's last message in the bucket, or 0 if there is none. A delete marker settles the doubt, and the watch after
-// the restore may begin past it.
+// of the key's last message in the bucket, or 0 if there is none. A delete marker settles the doubt, and the watch
+// after the restore may begin past it.
 func KeepsDoubtfulRow(last kv.Op) bool { return !last.Removes() }
 
 // Expected returns the version that a condition asks of a key's last message. It is unknown for no message.

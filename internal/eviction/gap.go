@@ -46,8 +46,8 @@ func (p Policy) Floor() kv.Floor {
 	return floor
 }
 
-// Lowest returns what both floors promise.
-func Lowest(a, b kv.Floor) kv.Floor {
+// lowest returns what both floors promise.
+func lowest(a, b kv.Floor) kv.Floor {
 	return kv.Floor{Life: min(a.Life, b.Life), Bytes: min(a.Bytes, b.Bytes), Messages: min(a.Messages, b.Messages)}
 }
 
@@ -64,7 +64,7 @@ type Gap struct {
 // OnlyOverwritten reports whether the log has evicted nothing after the gap's cursor. For a mirror, that holds only of
 // what it has copied.
 func (g Gap) OnlyOverwritten(log kv.LogInfo) bool {
-	g.Floor = Lowest(g.Floor, Of(log.Retention).Floor())
+	g.Floor = lowest(g.Floor, Of(log.Retention).Floor())
 	return g.Young(unixNano(log.ServerTime)) && g.neverFull(log)
 }
 
@@ -78,8 +78,8 @@ func (g Gap) Young(now int64) bool {
 // neverFull reports whether a log can't have evicted by size in a young gap.
 //
 // The oldest message is evicted first. So after such an eviction the log held only messages from after the cursor, and
-// was less than one message short of full. Each of those is still there, or was overwritten. The log was therefore never
-// full, if it would not be even with the largest message in the place of each overwritten one.
+// was less than one message short of full. Each of those is still there, or was overwritten. The log was therefore
+// never full, if it would not be even with the largest message in the place of each overwritten one.
 func (g Gap) neverFull(log kv.LogInfo) bool {
 	if !hasSizeLimit(g.Floor) {
 		return true
@@ -101,7 +101,7 @@ func (g Gap) neverFull(log kv.LogInfo) bool {
 // TooFewToFill reports whether the revisions after the cursor can't fill a log, whatever their size. That holds of a
 // mirror's origin too, if the mirror is connected and has the origin's limits.
 func (g Gap) TooFewToFill(log kv.LogInfo) bool {
-	floor := Lowest(g.Floor, Of(log.Retention).Floor())
+	floor := lowest(g.Floor, Of(log.Retention).Floor())
 	written := log.Last - min(g.After, log.Last) + log.Lag
 	return written < floor.Messages && fits(0, written+1, log.Largest, floor.Bytes)
 }

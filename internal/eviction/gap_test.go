@@ -73,10 +73,11 @@ func TestNoEvictionBySizePassesForAnOverwrite(t *testing.T) {
 			log := l.info()
 
 			for cursor := range log.First - 1 {
-				resumes := CanResume(kv.OpenRequest{After: kv.CursorAt(cursor), Known: kv.LogIdentity{Floor: l.floor}}, log)
+				req := kv.OpenRequest{After: kv.CursorAt(cursor), Known: kv.LogIdentity{Floor: l.floor}}
+				resumes := CanResume(req, log)
 				switch {
 				case l.evicted > cursor && resumes:
-					t.Fatalf("seed %d: a watch resumes after %d, although %d was evicted: %+v", seed, cursor, l.evicted, log)
+					t.Fatalf("seed %d: resumes after %d, although %d was evicted: %+v", seed, cursor, l.evicted, log)
 				case l.evicted > cursor:
 					lost++
 				case resumes:
@@ -92,6 +93,7 @@ func TestNoEvictionBySizePassesForAnOverwrite(t *testing.T) {
 
 func TestCanResumeUnderBothLimits(t *testing.T) {
 	written := time.Unix(1000, 0)
+	anHourOn := written.Add(time.Hour)
 	floor := kv.Floor{Life: time.Hour, Bytes: 1000, Messages: Unlimited}
 
 	for name, c := range map[string]struct {
@@ -100,7 +102,7 @@ func TestCanResumeUnderBothLimits(t *testing.T) {
 		wantArtifact bool
 	}{
 		"one hot key":     {func(*kv.OpenRequest, *kv.LogInfo) {}, true, true},
-		"too old":         {func(_ *kv.OpenRequest, l *kv.LogInfo) { l.ServerTime = written.Add(time.Hour) }, false, false},
+		"too old":         {func(_ *kv.OpenRequest, l *kv.LogInfo) { l.ServerTime = anHourOn }, false, false},
 		"large values":    {func(_ *kv.OpenRequest, l *kv.LogInfo) { l.Largest = 496 }, false, false},
 		"an unknown size": {func(_ *kv.OpenRequest, l *kv.LogInfo) { l.Largest = 0 }, false, false},
 		"purged":          {func(_ *kv.OpenRequest, l *kv.LogInfo) { l.Messages, l.Bytes = 0, 0 }, false, false},

@@ -34,9 +34,9 @@ func Noted(id kv.LogIdentity, r kv.Retention) kv.LogIdentity {
 
 // Lowered returns a log's identity with the limits of a later reading, where those are lower.
 func Lowered(id kv.LogIdentity, r kv.Retention) kv.LogIdentity {
-	id.Floor = Lowest(gapAfter(kv.OpenRequest{Known: id}).Floor, Of(r).Floor())
+	id.Floor = lowest(gapAfter(kv.OpenRequest{Known: id}).Floor, Of(r).Floor())
 	id.AgeLimit = min(id.AgeLimit, r.AgeLimit.Nanoseconds())
-	if id.AgeLimit > 0 { // it says the same
+	if id.AgeLimit > 0 { // that implies the floor
 		id.Floor = kv.Floor{}
 	}
 	return id
@@ -68,8 +68,8 @@ func BoundsAfter(cursor kv.Cursor, known kv.LogIdentity, log kv.LogInfo) protoco
 	return bounds
 }
 
-// YoungUntil returns the server time up to which ArtifactResumes takes a gap for overwritten values. It has a meaning
-// only while that does so. ok is false if time does not matter.
+// YoungUntil returns the server time up to which ArtifactResumes takes a gap for overwritten values. Call it only
+// while that returns true. ok is false if time does not matter.
 func YoungUntil(cursor kv.Cursor, known kv.LogIdentity, r kv.Retention) (_ time.Time, ok bool) {
 	g := gapAfter(afterArtifact(cursor, known, r))
 	life := min(g.Floor.Life, Of(r).Floor().Life)

@@ -36,7 +36,7 @@ func (k *Risk) Note(r kv.Retention) {
 	defer k.mu.Unlock()
 
 	k.possible = k.possible || Of(r).Evicts()
-	k.floor = Lowest(k.floor, Of(r).Floor())
+	k.floor = lowest(k.floor, Of(r).Floor())
 	k.maxAge = min(k.maxAge, maxAgeOf(r))
 }
 
@@ -86,7 +86,7 @@ func (k *Risk) TooYoung(writtenAt, now int64) bool {
 // OnlyOverwritten is Gap.OnlyOverwritten for the open watch. keptUp is true if that has had no lag and no interruption
 // since the cursor.
 func (k *Risk) OnlyOverwritten(g Gap, keptUp bool, log kv.LogInfo) bool {
-	g.Floor = Lowest(g.Floor, Of(log.Retention).Floor())
+	g.Floor = lowest(g.Floor, Of(log.Retention).Floor())
 	if keptUp && g.Floor.Life > 0 {
 		g.Floor.Life = max(g.Floor.Life, min(k.MaxAge(), maxAgeOf(log.Retention), keptUpLife))
 	}

@@ -25,7 +25,7 @@ func TestOnlyResetLowersARisk(t *testing.T) {
 		{k.Note, kv.Retention{}, true, 0, false},
 		{k.Reset, kv.Retention{}, false, 0, false},
 		{k.Note, byAge(time.Hour), true, 0, false},
-		{k.Reset, kv.Retention{EvictsCurrentValues: true, EvictsInside: true, MaxAge: time.Hour}, true, time.Second, false},
+		{k.Reset, byAgeAndTTL, true, time.Second, false},
 		{k.Reset, kv.Retention{EvictsCurrentValues: true, EvictsByLimit: true, MaxAge: time.Hour}, true, 0, false},
 	} {
 		step.read(step.r)

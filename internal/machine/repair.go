@@ -31,7 +31,7 @@ type auditState struct {
 	stale    bool // a repair or a new watch started since it did, so its result is ignored
 	asked    bool // an audit is wanted, whatever is pending
 	unproven bool // no listing can clear the pending audit
-	// laterGap bounds the revisions of the reasons that have left PendingAudit.At at the last loss. It is 0 if none has.
+	// laterGap is the last revision of a gap that did not advance PendingAudit.At, or 0 if there is none.
 	laterGap uint64
 }
 

@@ -81,8 +81,9 @@ type BucketConfig struct {
 	TurnOnAtomicPublish bool
 
 	// NoTTLs states that no writer gives a message a TTL, although the bucket allows it, as those of nats-py do. The bucket
-	// then counts as evicting only if it has other limits. If this process reads a message with a TTL after all, the
-	// statement is void from then on; a write with one is refused. The server's age-out markers don't void it.
+	// then counts as evicting only if it has other limits or age-out markers.
+	// If this process reads a message with a TTL after all, the
+	// statement is void from then on; a write with one is refused. Markers don't void it.
 	NoTTLs bool
 
 	// Author labels this process's writes, in the header Fold-Author. It is printable text of up to 128 bytes. A value

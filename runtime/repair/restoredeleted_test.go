@@ -58,7 +58,8 @@ func TestRestoreBringsBackNoDeletedRow(t *testing.T) {
 			got := recordingFolder{}
 
 			q := Request{Cursor: f.store.Cursor(), Owed: c.own}
-			_, err := New(f.sim, f.store, got, f.scope, f.o).restore(ctx, q, testkit.Value(f.sim.Info(ctx)), new(Report))
+			info := testkit.Value(f.sim.Info(ctx))
+			_, err := New(f.sim, f.store, got, f.scope, f.o).restore(ctx, q, info, new(Report))
 			if err != nil || !maps.Equal(got, c.want) {
 				t.Errorf("got %v and %v, want %v", got, err, c.want)
 			}

@@ -301,7 +301,7 @@ func (f *Follower) routineUntil(s *Status) time.Time {
 	}
 	// On a bounded log no audit clears even the gaps of an ordinary restart.
 	isOrdinary := why&kv.AuditListing == 0 && !f.log.purgeSeen.Load()
-	if needsArtifact && isOrdinary && f.hasKeptRows(f.log.latest.Load()) {
+	if needsArtifact && isOrdinary && f.followsBounded(f.log.latest.Load()) {
 		return s.pendingSince.Add(neverOverdue)
 	}
 	if needsArtifact || f.log.purgeSeen.Load() {

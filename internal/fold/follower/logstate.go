@@ -22,7 +22,7 @@ const (
 type logState struct {
 	// keysAtOpen is the log's key count when the last watch opened, until the purge detector takes it.
 	keysAtOpen atomic.Uint64
-	// purgeSeen is true from a sign of a purge until no audit is pending.
+	// purgeSeen is true from a sign of a purge, or a gap long enough for a compaction, until no audit is pending.
 	purgeSeen atomic.Bool
 
 	// silentSince is the time of the first of the readings in a row that show a mirror without its origin, or nil.

@@ -18,7 +18,7 @@ const (
 	// metaCaughtUp holds gapChecks.caughtUp in decimal, rounded down to a minute. It is absent while a long absence is unchecked.
 	metaCaughtUp = layout.MetaCaughtUp
 	// metaLoadDoubt holds auditState.loadDoubt in decimal, unless that is 0. Only alerts depend on it.
-	metaLoadDoubt = "load-doubt"
+	metaLoadDoubt = layout.MetaLoadDoubt
 	// metaLargeKeys holds the record of the bucket's LargeKeys, since a resumed watch does not see those rows again.
 	metaLargeKeys = "large-keys"
 	// metaPurgeSeen is "1" while logState.purgeSeen is true of a log that has evicted. Only alerts depend on it.

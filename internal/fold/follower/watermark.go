@@ -25,16 +25,17 @@ const (
 	lastWatermarkWait = 250 * time.Millisecond
 )
 
-// hasKeptRows reports whether the fold keeps the rows that a bounded log evicts.
-func (f *Follower) hasKeptRows(r *reading) bool {
+// followsBounded reports whether the log is bounded, and a table keeps the rows that it evicts.
+func (f *Follower) followsBounded(r *reading) bool {
 	return f.cfg.Store != nil && !f.cfg.Tables.Mirror && r.policy().Bounded()
 }
 
 // saveWatermark saves the watermark of a delivery without updates, if the last one is old.
 func (f *Follower) saveWatermark(ow *openWatch) {
 	maxAge := f.log.risk.MaxAge()
-	isDue := maxAge != eviction.Unlimited && ow.watermark.UnixNano-ow.savedAt >= maxAge.Nanoseconds()/watermarksPerMaxAge
-	if isDue && f.hasKeptRows(ow.reading) {
+	age := time.Duration(ow.watermark.UnixNano - ow.savedAt)
+	isDue := maxAge != eviction.Unlimited && age >= maxAge/watermarksPerMaxAge
+	if isDue && f.followsBounded(ow.reading) {
 		ow.savedAt = ow.watermark.UnixNano
 		layout.SaveWatermark(f.cfg.Store, ow.reading.info.Created.UnixNano(), ow.watermark)
 	}
@@ -44,7 +45,7 @@ func (f *Follower) saveWatermark(ow *openWatch) {
 func (f *Follower) saveLastWatermark() {
 	latest := f.log.latest.Load()
 	shortLived := f.log.risk.Floor().Life < time.Minute && latest.policy().ByTTL()
-	if !shortLived || !f.hasKeptRows(latest) || latest.info.Mirror || f.draft.WatchErr != nil {
+	if !shortLived || !f.followsBounded(latest) || latest.info.Mirror || f.draft.WatchErr != nil {
 		return
 	}
 

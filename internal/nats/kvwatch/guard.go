@@ -24,8 +24,8 @@ import (
 // follows. Without a check the cursor would move to 9, and the fold would lack that key without knowing it.
 //
 // So the watch holds revision 9 back and reads the bucket's first revision. That is past 8, so the watch ends with a
-// *kv.ExpiredError, unless OpenRequest.OnGap says otherwise. A gap is no loss if the bucket evicts nothing, or if package
-// eviction shows that the missing messages were overwritten.
+// *kv.ExpiredError, unless OpenRequest.OnGap says otherwise. A gap is no loss if the bucket evicts nothing, or if
+// package eviction shows that the missing messages were overwritten.
 
 const (
 	// guardPace is the minimum interval between checks of the log's first revision. Updates after a gap wait for one.

@@ -2,9 +2,11 @@ package kvwatch
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/eviction"
@@ -21,11 +23,11 @@ import (
 //	revision 9   b = 1       copied next
 //
 // The mirror skips revision 8, as it would one that was overwritten. Its own state hides the loss twice. Its clock
-// shows that 7 was the last revision a moment ago, so the gap looks young. And it may still have revision 7, which in any
-// other log proves that nothing later was evicted by size.
+// shows that 7 was the last revision a moment ago, so the gap looks young. And it may still have revision 7, which in
+// any other log proves that nothing later was evicted by size.
 //
-// So a mirror's watermark is the time at which it last heard from its origin. And under a size limit, the origin is asked
-// about a gap that may come from an outage.
+// So a mirror's watermark is the time at which it last heard from its origin. And under a size limit, the origin is
+// asked about a gap that may come from an outage.
 
 // inContact is the age up to which a watermark shows that a mirror has had no outage since.
 const inContact = 3 * time.Second
@@ -72,8 +74,9 @@ func (w *watch) watermark(info *jetstream.StreamInfo) int64 {
 // confirmEnd lets the watermark advance again if the origin has no later revision than the mirror. A node that may not
 // ask has only the mirror's word.
 func (w *watch) confirmEnd(info *jetstream.StreamInfo, heard int64) {
-	origin, ok := w.src.readOrigin(w.background, info)
-	if ok && origin.Last > info.State.LastSeq {
+	origin, err := w.src.readOrigin(w.background, info)
+	hasNoAccess := errors.Is(err, nats.ErrPermissionViolation) || errors.Is(err, nats.ErrNoResponders)
+	if endsAlike := err == nil && origin.Last <= info.State.LastSeq; !endsAlike && !hasNoAccess {
 		return
 	}
 
@@ -96,8 +99,8 @@ func (w *watch) originEvicted(ctx context.Context, gap eviction.Gap, info *jetst
 		return false
 	}
 
-	origin, ok := w.src.readOrigin(ctx, info)
-	if !ok { // an older message is the best sign that is left
+	origin, err := w.src.readOrigin(ctx, info)
+	if err != nil { // an older message is the best sign that is left
 		return !protocol.ResumeWindowOK(gap.After, log.First)
 	}
 
@@ -117,16 +120,22 @@ type originReads struct {
 	origin   *Source
 	failures int
 	next     time.Time
+	err      error // of the last one
 }
 
-// readOrigin returns the state of a mirror's origin, or false if that can't be read now. It sends no request for a
-// mirror that has been cut off for a while.
-func (src *Source) readOrigin(ctx context.Context, mirror *jetstream.StreamInfo) (kv.LogInfo, bool) {
+var errCutOff = errors.New("the mirror is cut off from its origin")
+
+// readOrigin returns the state of a mirror's origin, or why that can't be read now. It sends no request for a mirror
+// that is cut off.
+func (src *Source) readOrigin(ctx context.Context, mirror *jetstream.StreamInfo) (kv.LogInfo, error) {
 	r := &src.originReads
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if time.Now().Before(r.next) || !src.stream.LogInfo(mirror).Connected {
-		return kv.LogInfo{}, false
+	if !src.stream.LogInfo(mirror).Connected {
+		return kv.LogInfo{}, errCutOff
+	}
+	if time.Now().Before(r.next) {
+		return kv.LogInfo{}, r.err
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, originWait)
@@ -135,11 +144,12 @@ func (src *Source) readOrigin(ctx context.Context, mirror *jetstream.StreamInfo)
 	if err != nil {
 		r.next = time.Now().Add(backoff.Shorten(backoff.Double(originPauseFirst, r.failures, originPauseLast)))
 		r.failures++
-		return kv.LogInfo{}, false
+		r.err = err
+		return kv.LogInfo{}, err
 	}
 
 	r.failures = 0
-	return r.origin.stream.LogInfo(info), true
+	return r.origin.stream.LogInfo(info), nil
 }
 
 func (r *originReads) read(

@@ -57,7 +57,7 @@ func TestWhatALogOnceAllowedStaysKnown(t *testing.T) {
 		if _, err := w.bounds(ctx); err != nil {
 			t.Fatal(err)
 		}
-		return w.risk.Possible(), w.risk.AgeLimit()
+		return w.risk.Possible(), w.risk.Floor().Life
 	}
 	w := begin()
 	if evicts, _ := read(w); evicts {

@@ -34,7 +34,7 @@ func (b *Bucket) valueSizeFindings(info *jetstream.StreamInfo) []Finding {
 	}
 
 	hotKeys := eviction.HotKeys(uint64(c.MaxBytes), kvstream.Largest(c, b.js.Conn()))
-	hasRoom := info.State.Bytes < uint64(c.MaxBytes)/2 // otherwise it is likely to evict indeed
+	hasRoom := info.State.Bytes < uint64(c.MaxBytes)/2 // otherwise it probably does evict
 	if hotKeys >= enoughHotKeys && (hotKeys >= info.State.NumSubjects || !hasRoom) {
 		return nil
 	}

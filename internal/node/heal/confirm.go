@@ -38,9 +38,6 @@ func DoubtOf(s store.Store) (Doubt, error) {
 	return d, err
 }
 
-// metaLoadDoubt is the follower's record that its doubt is from its first load.
-const metaLoadDoubt = "load-doubt"
-
 // marksAtOnce is how many marks ClearDoubt removes in one commit.
 const marksAtOnce = 10_000
 
@@ -68,7 +65,7 @@ func ClearDoubt(ctx context.Context, s store.Store) (err error) {
 		return err
 	}
 
-	for _, name := range []string{store.MetaPendingAudit, store.MetaUnmarked, metaLoadDoubt} {
+	for _, name := range []string{store.MetaPendingAudit, store.MetaUnmarked, layout.MetaLoadDoubt} {
 		batch.Ops = append(batch.Ops, store.Op{Key: store.MetaKey(name), Delete: true})
 	}
 	return s.Apply(ctx, &batch, s.Cursor())

@@ -64,7 +64,8 @@ func TestLongAbsenceMayHideACompactedDelete(t *testing.T) {
 
 			f.within(auditTime, func() bool { return m.db.Status().Unproven })
 			if s := m.db.Status(); !s.Unproven || s.RoutineAudit != c.routine {
-				f.fail("after %v, the audit is routine: %t; want an unproven one, and %t", c.absence, s.RoutineAudit, c.routine)
+				f.fail("after %v, the audit is routine: %t; want an unproven one, and %t",
+					c.absence, s.RoutineAudit, c.routine)
 			}
 		}
 	})

@@ -15,6 +15,8 @@ const (
 	MetaFloor = "floor"
 	// MetaLoading holds the revision at which the store's first load ends, in decimal, until it has.
 	MetaLoading = "loading"
+	// MetaLoadDoubt records that the store lacks only evicted updates from before its first load.
+	MetaLoadDoubt = "load-doubt"
 	// MetaSettled holds the settled revision, in decimal, while that is below the cursor.
 	MetaSettled = "settled"
 	// MetaMirrored and MetaCaughtUp record checks that the store's follower has made. Without them it checks again.

@@ -36,7 +36,8 @@ func LastWatermark(s store.Store, created int64) kv.Watermark {
 
 	var log int64
 	var w kv.Watermark
-	if _, err := fmt.Sscanf(string(text), watermarkFormat, &log, &w.Revision, &w.UnixNano); err != nil || log != created {
+	_, err := fmt.Sscanf(string(text), watermarkFormat, &log, &w.Revision, &w.UnixNano)
+	if err != nil || log != created {
 		return kv.Watermark{}
 	}
 	return w

@@ -1,7 +1,7 @@
 package models
 
 import (
-	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
@@ -82,7 +82,7 @@ func (w *liveWorld) starts(s *liveState, c *liveWatch, first uint8) bool {
 		s.saw |= sawClamp
 	}
 	if !w.forge.clampIgnored {
-		first = uint8(bucket.FirstForConsumer(uint64(s.cursor), uint64(first), uint64(delivered)))
+		first = uint8(eviction.FirstForConsumer(uint64(s.cursor), uint64(first), uint64(delivered)))
 	}
 	if !ok || !w.resumes(s, first) {
 		return false

@@ -47,7 +47,8 @@ type confirmation struct {
 	Scope   string      `json:"scope"`
 	Outcome string      `json:"outcome"`
 	Cursor  cursorFacts `json:"cursor"`
-	// LostUpTo is the last revision that the store may have missed, or 0.
+	// LostUpTo is the last revision that the store may have missed, or 0. It has missed none up to LostAfter.
+	LostAfter   uint64 `json:"lost_after,string"`
 	LostUpTo    uint64 `json:"lost_up_to,string"`
 	Unconfirmed uint64 `json:"unconfirmed"`
 	// Key names the nodes' artifacts in their object store, and Artifact the one that was published.
@@ -69,8 +70,8 @@ newer version of a row keeps it, so compare the nodes afterwards with fold verif
 The command waits until a running node has taken the artifact. The others follow within a minute, plus the time of
 their download. A store with a scope confirms only the nodes with the same scope, and a store on a mirror only its site.
 
-It refuses if a running node has missed nothing, since that node corrects the others. A stopped node may be too far
-behind the others; start it first.`,
+If DIR has a doubt and a running node has none, it refuses, since that node corrects the others. A stopped node may be
+too far behind the others; start it first.`,
 		1, &f.json, func(ctx context.Context, args []string) error {
 			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error {
 				return p.confirmRows(ctx, f, args[0], prog)
@@ -202,6 +203,7 @@ func (x *confirmRun) readStore(ctx context.Context) (err error) {
 	x.Bucket = x.facts.Bucket
 	x.Scope = x.scope.String()
 	x.Cursor = cursorOf(x.facts.Cursor)
+	x.LostAfter = doubt.After
 	x.LostUpTo = doubt.UpTo
 	x.Unconfirmed = doubt.Unconfirmed
 	return err
@@ -383,8 +385,8 @@ func (x *confirmRun) text() string {
 	}
 	lost := "nothing up to its cursor, since the store has no doubt"
 	if x.LostUpTo != 0 {
-		lost = fmt.Sprintf("writes and deletes up to revision %d that left the bucket before this node read them",
-			x.LostUpTo)
+		lost = fmt.Sprintf("writes and deletes from revision %d up to revision %d "+
+			"that left the bucket before this node read them", x.LostAfter+1, x.LostUpTo)
 	}
 	cli.Line(t, "may be lost", lost)
 	if x.expired {

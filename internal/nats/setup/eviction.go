@@ -19,8 +19,10 @@ const (
 
 	ttlsText    = "allows TTLs, so a node that starts after an overwrite or a delete reports that rows may be missing"
 	dropExpired = "in the proto file, give each table that is not for sessions " +
-		"on_age_out: ON_AGE_OUT_DROP, which removes only expired rows"
-	ttlsHint = dropExpired + "; or, to keep those, run nodes with fold.Artifacts from before the first write"
+		"on_age_out: ON_AGE_OUT_DROP"
+	keepEvicted = "to keep evicted rows instead, run nodes with fold.Artifacts, " +
+		"and with Config.NATS.NoTTLs if nobody writes with a TTL"
+	ttlsHint = "if rows should go when they expire, then " + dropExpired + "; " + keepEvicted
 )
 
 // enoughHotKeys is how many overwritten keys a size limit should allow for, if the bucket has no more keys than that.
@@ -84,7 +86,11 @@ func (b *Bucket) beforeEvictionEnds(c *config, flag string) string {
 	if c.Mirror != nil {
 		return onlyOnNodes + "; if the origin has them, " + b.copyAgain(c) + "; otherwise, run: " + confirm
 	}
-	return onlyOnNodes + "; to keep them, first use " + writeBack + ", and repeat that right after the change; " +
+	steps := "first use "
+	if discardsOld(c) {
+		steps = "raise --max-bytes so that all rows fit, and first use "
+	}
+	return onlyOnNodes + "; to keep them, " + steps + writeBack + ", and repeat that right after the change; " +
 		"to make the change, run: " + confirm
 }
 
@@ -96,7 +102,7 @@ func evictionAdvice(name string, info *jetstream.StreamInfo, to *config) string 
 	case name == "max_age" && to.MaxAge > 0 && tighter(info.Config.MaxAge, to.MaxAge):
 		return afterRaisedAge
 	case name == "allow_msg_ttl":
-		return "the bucket now " + ttlsText + "; " + dropExpired
+		return "the bucket now " + ttlsText + "; " + ttlsHint
 	}
 	return ""
 }

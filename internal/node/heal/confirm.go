@@ -19,8 +19,8 @@ import (
 
 // Doubt is what a store records about the updates that it may have missed.
 type Doubt struct {
-	// UpTo is the last revision that the store may have missed, or 0.
-	UpTo uint64
+	// UpTo is the last revision that the store may have missed, or 0. It has missed none up to After.
+	After, UpTo uint64
 	// Unconfirmed counts the rows that are marked. Unmarked is true if an audit has yet to mark others.
 	Unconfirmed uint64
 	Unmarked    bool
@@ -34,6 +34,13 @@ func DoubtOf(s store.Store) (Doubt, error) {
 	}
 
 	d := Doubt{UpTo: max(facts.Audit.At, facts.UnmarkedTo, layout.Doubt(facts.Audit)), Unmarked: facts.UnmarkedTo != 0}
+	if d.After, err = layout.CompleteTo(s); err != nil {
+		return Doubt{}, err
+	}
+	if d.After >= d.UpTo {
+		d.After = 0
+	}
+
 	d.Unconfirmed, err = store.CountUnconfirmed(s)
 	return d, err
 }

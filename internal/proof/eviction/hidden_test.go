@@ -51,6 +51,7 @@ func TestLongAbsenceMayHideACompactedDelete(t *testing.T) {
 	playSteps(t, scenario{config: fold.BucketConfig{MaxAge: 24 * time.Hour}}, func(f *fleet) {
 		m := f.add("a", originBucket)
 		f.put(tableKey(0))
+		f.pause(time.Second)
 
 		for _, c := range []struct {
 			absence time.Duration

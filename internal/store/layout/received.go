@@ -38,10 +38,16 @@ func ReadReceived(s store.Snapshot) (Received, error) {
 		return received, nil
 	}
 
-	r := metaReader{from: s}
-	received.CompleteTo, _ = r.revision(metaComplete)
 	received.MissedTo = max(facts.Audit.At, 1)
-	return received, r.err
+	received.CompleteTo, err = CompleteTo(s)
+	return received, err
+}
+
+// CompleteTo returns Received.CompleteTo of a store with a pending audit.
+func CompleteTo(g store.Getter) (uint64, error) {
+	r := metaReader{from: g}
+	revision, _ := r.revision(metaComplete)
+	return revision, r.err
 }
 
 // AppendComplete appends the op that maintains Received.CompleteTo in the next commit of s, if that needs one. The

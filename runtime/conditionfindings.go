@@ -145,8 +145,11 @@ const (
 		"on_age_out: ON_AGE_OUT_DROP"
 	hintEvicted = hintDropExpired + "; to keep evicted rows, give all nodes fold.Artifacts, or replace this node's " +
 		"store with an export of a node without this problem; "
-	hintConfirm = "if all nodes have it, declare one node's rows correct: fold confirm "
 )
+
+func hintConfirm(dir string) string {
+	return "if all nodes have it, declare one node's rows correct: fold confirm " + dir
+}
 
 func (s *inspection) massChangeHint(c *MassChange) string {
 	if s.Store.InMemory {
@@ -313,7 +316,7 @@ func findUnconfirmed(s *inspection) {
 		hint := "restart the process, which then has only the rows that the bucket still holds"
 		if !s.Store.InMemory {
 			dir := shell.Path(s.Store.Path)
-			hint = "publish an artifact from a node without this problem; " + hintConfirm + dir +
+			hint = "publish an artifact from a node without this problem; " + hintConfirm(dir) +
 				"; to see the rows: fold rows --unconfirmed " + dir
 		}
 		s.add(hint, "rows that may have been deleted or changed while the fold missed updates: %d", s.Unconfirmed)
@@ -327,7 +330,7 @@ func findAuditPending(s *inspection) {
 	case s.Store.InMemory && (s.Unproven || s.Owed == kv.AuditListing.String()):
 		s.add(hintEvictedInMemory, "%s", condition.Audit(s.Owed))
 	case s.Unproven || s.Owed == kv.AuditListing.String():
-		s.add(hintEvicted+hintConfirm+shell.Path(s.Store.Path), "%s", condition.Audit(s.Owed))
+		s.add(hintEvicted+hintConfirm(shell.Path(s.Store.Path)), "%s", condition.Audit(s.Owed))
 	case s.Owed != "":
 		s.add("an audit against the bucket normally clears this within about ten minutes; "+
 			"if the bucket was purged by mistake, export this fold now: the audit may remove the purged rows", "%s", condition.Audit(s.Owed))

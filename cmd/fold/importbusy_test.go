@@ -9,6 +9,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -34,7 +35,11 @@ func TestImportFromABusyBucket(t *testing.T) {
 			w.put(t, "beat")
 			path, _ := w.fold(t, storeLog)
 			w.publish(t, s, path)
+			written := time.Now()
 			w.put(t, "beat", "beat")
+
+			// Until then, no TTL can have ended.
+			testkit.Eventually(t, "the shortest TTL", func() bool { return time.Since(written) > eviction.ShortestTTL })
 
 			w.expectImport(t, s, c.want)
 		})

@@ -124,7 +124,7 @@ func viewKept(ctx context.Context, f *Fold, read time.Time) (*keptView, error) {
 		return v, nil
 	}
 	if log.Mirror && !log.Connected {
-		return nil, bucket.NotWritten(errors.New("the row is evicted, and the mirror is cut off from its origin"))
+		return nil, bucket.NotWritten(errors.New("the mirror is cut off from its origin, which may have the row"))
 	}
 
 	evicted, err := evictedUpTo(ctx, f.source, log)

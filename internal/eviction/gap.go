@@ -65,7 +65,14 @@ type Gap struct {
 // what it has copied.
 func (g Gap) OnlyOverwritten(log kv.LogInfo) bool {
 	g.Floor = lowest(g.Floor, Of(log.Retention).Floor())
-	return g.Young(unixNano(log.ServerTime)) && g.neverFull(log)
+	now := unixNano(log.ServerTime)
+	return g.Young(now) && g.neverFull(log, g.MayBeCompacted(now))
+}
+
+// MayBeCompacted reports whether a delete marker in the gap can be old enough for a routine compaction by the server
+// time now, which is 0 if unknown.
+func (g Gap) MayBeCompacted(now int64) bool {
+	return now == 0 || now-g.WrittenAt > protocol.ReopenGrace
 }
 
 // Young reports whether nothing in the gap can have expired by the server time now.
@@ -80,7 +87,8 @@ func (g Gap) Young(now int64) bool {
 // The oldest message is evicted first. So after such an eviction the log held only messages from after the cursor, and
 // was less than one message short of full. Each of those is still there, or was overwritten. The log was therefore
 // never full, if it would not be even with the largest message in the place of each overwritten one.
-func (g Gap) neverFull(log kv.LogInfo) bool {
+// A compaction removes keys without a trace, so after one any missing message may have had a key of its own.
+func (g Gap) neverFull(log kv.LogInfo, mayBeCompacted bool) bool {
 	if !hasSizeLimit(g.Floor) {
 		return true
 	}
@@ -91,7 +99,7 @@ func (g Gap) neverFull(log kv.LogInfo) bool {
 
 	overwritten := written - log.Messages
 	heldAtMost := written
-	if !log.Retention.History { // each overwritten message has left one of the present ones in its place
+	if !log.Retention.History && !mayBeCompacted { // each overwritten message has left a present one in its place
 		overwritten = min(overwritten, log.Messages)
 		heldAtMost = log.Messages
 	}

@@ -49,7 +49,7 @@ func (l *sizedLog) write(key, size uint64, purge bool) {
 func (l *sizedLog) info() kv.LogInfo {
 	log := kv.LogInfo{
 		First: l.messages[0].revision, Last: l.last, Messages: uint64(len(l.messages)), Largest: largestMessage,
-		Retention: withFloor(l.floor),
+		Retention: withFloor(l.floor), ServerTime: time.Unix(60, 0),
 	}
 	log.Retention.History = l.history > 1
 	for _, m := range l.messages {
@@ -71,6 +71,40 @@ func TestNoEvictionBySizePassesForAnOverwrite(t *testing.T) {
 		for range 60 {
 			l.write(random.Uint64N(keys), 1+random.Uint64N(2)*(largestMessage-1), random.IntN(5) == 0)
 			log := l.info()
+
+			for cursor := range log.First - 1 {
+				req := kv.OpenRequest{After: kv.CursorAt(cursor), Known: kv.LogIdentity{Floor: l.floor}}
+				resumes := CanResume(req, log)
+				switch {
+				case l.evicted > cursor && resumes:
+					t.Fatalf("seed %d: resumes after %d, although %d was evicted: %+v", seed, cursor, l.evicted, log)
+				case l.evicted > cursor:
+					lost++
+				case resumes:
+					excused++
+				}
+			}
+		}
+	}
+	if excused == 0 || lost == 0 {
+		t.Errorf("%d gaps were excused and %d were losses, want some of each", excused, lost)
+	}
+}
+
+func TestNoCompactionHidesAnEvictionBySize(t *testing.T) {
+	excused, lost := 0, 0
+	for seed := range uint64(200) {
+		random := rand.New(rand.NewPCG(seed, 0))
+		l := sizedLog{floor: kv.Floor{Life: Unlimited, Bytes: 60, Messages: Unlimited}, history: 1}
+
+		keys := 1 + random.Uint64N(12)
+		for range 60 {
+			l.write(random.Uint64N(keys), 1+random.Uint64N(2)*(largestMessage-1), false)
+			if random.IntN(10) == 0 {
+				l.messages = l.messages[random.IntN(len(l.messages)):]
+			}
+			log := l.info()
+			log.ServerTime = log.ServerTime.Add(time.Hour)
 
 			for cursor := range log.First - 1 {
 				req := kv.OpenRequest{After: kv.CursorAt(cursor), Known: kv.LogIdentity{Floor: l.floor}}

@@ -90,5 +90,7 @@ func (k *Risk) OnlyOverwritten(g Gap, keptUp bool, log kv.LogInfo) bool {
 	if keptUp && g.Floor.Life > 0 {
 		g.Floor.Life = max(g.Floor.Life, min(k.MaxAge(), maxAgeOf(log.Retention), keptUpLife))
 	}
-	return g.Young(unixNano(log.ServerTime)) && g.neverFull(log)
+
+	now := unixNano(log.ServerTime)
+	return g.Young(now) && g.neverFull(log, !keptUp && g.MayBeCompacted(now))
 }

@@ -28,7 +28,7 @@ func LimitReached(log kv.LogInfo) bool {
 	if !p.BySize() || log.First <= 1 { // a full log removes its first message first
 		return false
 	}
-	if !log.Mirror && (Gap{Floor: floor}).neverFull(log) {
+	if !log.Mirror && (Gap{Floor: floor}).neverFull(log, false) {
 		return false
 	}
 	byBytes := log.Bytes >= floor.Bytes/shrinkFactor

@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
-	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
 )
 
 // This file keeps a watch's watermark for the next process. Take a bucket with a max age of a day:
@@ -19,7 +19,7 @@ import (
 // written after the last process had ended.
 
 const (
-	// watermarksPerMaxAge is how often an idle fold saves its watermark within one max age.
+	// watermarksPerMaxAge is how often an idle fold saves its watermark within one max age, or in 15 minutes.
 	watermarksPerMaxAge = 8
 	// lastWatermarkWait bounds the request with which a fold renews its watermark as it closes.
 	lastWatermarkWait = 250 * time.Millisecond
@@ -32,9 +32,9 @@ func (f *Follower) followsBounded(r *reading) bool {
 
 // saveWatermark saves the watermark of a delivery without updates, if the last one is old.
 func (f *Follower) saveWatermark(ow *openWatch) {
-	maxAge := f.log.risk.MaxAge()
+	maxAge := min(f.log.risk.MaxAge(), protocol.ReopenGrace) // see eviction.Gap.MayBeCompacted
 	age := time.Duration(ow.watermark.UnixNano - ow.savedAt)
-	isDue := maxAge != eviction.Unlimited && age >= maxAge/watermarksPerMaxAge
+	isDue := age >= maxAge/watermarksPerMaxAge
 	if isDue && f.followsBounded(ow.reading) {
 		ow.savedAt = ow.watermark.UnixNano
 		layout.SaveWatermark(f.cfg.Store, ow.reading.info.Created.UnixNano(), ow.watermark)

@@ -72,6 +72,48 @@ func TestLongAbsenceMayHideACompactedDelete(t *testing.T) {
 	})
 }
 
+func TestCompactionDoesNotHideAnOverrun(t *testing.T) {
+	config := fold.BucketConfig{MaxBytes: sizeLimit, MaxValueSize: valueLimit, DiscardOld: true}
+	playSteps(t, scenario{config: config}, func(f *fleet) {
+		m := f.add("a", originBucket)
+		f.put(tableKey(0))
+		f.pause(time.Second)
+		f.leave(m, stopped)
+
+		f.put(tableKey(0))
+		bucket := testkit.Value(f.js.KeyValue(f.ctx, originBucket))
+		const fillers = 2 * sizeLimit / valueLimit
+		for i := range fillers {
+			testkit.Value(bucket.Put(f.ctx, "filler."+tableKey(i).Domain, make([]byte, valueLimit-100)))
+		}
+		for i := range fillers {
+			testkit.Must(t, bucket.Delete(f.ctx, "filler."+tableKey(i).Domain))
+		}
+		f.pause(31 * time.Minute)
+		testkit.Must(t, bucket.PurgeDeletes(f.ctx))
+		f.put(tableKey(1))
+
+		f.comeBack(m)
+		f.wantDoubt(m, true)
+	})
+}
+
+func TestRestartAfterAQuietHourIsNoDoubtUnderASizeLimit(t *testing.T) {
+	config := fold.BucketConfig{MaxBytes: sizeLimit, MaxValueSize: valueLimit, DiscardOld: true}
+	playSteps(t, scenario{config: config}, func(f *fleet) {
+		m := f.add("a", originBucket)
+		f.put(tableKey(0))
+		f.pause(time.Hour)
+		f.leave(m, stopped)
+
+		for range 2 * sizeLimit / valueLimit {
+			f.put(tableKey(0))
+		}
+		f.comeBack(m)
+		f.wantDoubt(m, false)
+	})
+}
+
 func TestSiteNoticesALossBehindAPermanentMessage(t *testing.T) {
 	for name, loses := range map[string]bool{"a loss": true, "a quiet outage": false} {
 		t.Run(name, func(t *testing.T) {

@@ -35,6 +35,7 @@ func (p *program) adoptFleet(ctx context.Context, f *adoptFlags, path string, pr
 		if err := checkExample(ctx, x, a, info); err != nil || f.dryRun {
 			return err
 		}
+		p.warnOfOtherScopes(x.scope, f.force)
 		if err := p.confirmAdoption(ctx, f, a, prog); err != nil {
 			return err
 		}
@@ -43,7 +44,11 @@ func (p *program) adoptFleet(ctx context.Context, f *adoptFlags, path string, pr
 			return err
 		}
 		a.Outcome = adoptPermitted
-		return heal.PermitFor(info).Write(ctx, js, a.Bucket)
+		permit := heal.PermitFor(info)
+		if !f.force {
+			permit.Checked = x.scope.String()
+		}
+		return permit.Write(ctx, js, a.Bucket)
 	})
 	if err != nil {
 		return err
@@ -56,6 +61,20 @@ func (p *program) adoptFleet(ctx context.Context, f *adoptFlags, path string, pr
 	}
 	p.Print(a, func(w io.Writer) { fmt.Fprint(w, a) })
 	return nil
+}
+
+// warnOfOtherScopes warns that a store with a scope does not show what the other nodes lose.
+func (p *program) warnOfOtherScopes(scope kv.Scope, force bool) {
+	if scope.IsAll() {
+		return
+	}
+
+	effect := "they stay stopped until that is done, but those of earlier releases lose their rows"
+	if force {
+		effect = "with --force, they lose the rows that the bucket lacks"
+	}
+	p.printWarning(fmt.Sprintf("this store has only the scope %s; nodes with other scopes need "+
+		"fold restore-bucket with their own stores; %s", scope, effect))
 }
 
 // checkExample returns an error unless the permit would apply to the fold, which is otherwise no example of what is lost.
@@ -99,7 +118,7 @@ func awaitNode(ctx context.Context, path string, prog *progress) error {
 			return nil
 		case s.State == runtime.StateStopped && time.Since(began) > fleetWait:
 			return &cli.Error{Code: cli.ExitFailed, Err: fmt.Errorf("the permit is written, and the fold is still stopped after %v", fleetWait),
-				Advice: "see the node's log; run the command without --fleet " +
+				Advice: "fold status shows why; run the command without --fleet " +
 					"for a program that does not use fold.Open, or is of an older release"}
 		}
 		prog.step(fmt.Sprintf("the fold is %s at revision %d of %d", s.State, s.Applied, s.Head))

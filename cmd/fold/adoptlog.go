@@ -65,7 +65,9 @@ A running node of fold.Open continues at once, as does any fold with KeepRetryin
 The permit works once. It becomes invalid if the bucket is re-created again or the fold's cursor moves.
 
 With --fleet the permit goes through NATS to every node of fold.Open that a re-created or restored bucket has stopped,
-also to one that is down now. DIR is then any of these nodes, or an artifact of one, and shows what each will lose.
+also to one that is down now. DIR is then any of these nodes, or an artifact of one, and shows what that one will lose.
+If nodes differ in scope, first run fold restore-bucket on one of each. Without --force, a node stays stopped while
+the bucket has none of its rows.
 
 A fleet's permit is valid only for this re-creation or restore, and for each node until it has caught up. Nodes find
 it within 15 s, or 35 ms per node in a large fleet.
@@ -78,7 +80,8 @@ a fleet, delete the key adopt-log of the bucket BUCKET-permit.`,
 		1, &f.json, func(ctx context.Context, args []string) error {
 			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error { return p.adoptLog(ctx, f, args[0], prog) })
 		})
-	c.Flags().BoolVar(&f.force, "force", false, "write the permit even if the bucket has none of the fold's keys, or a stopped store could resume")
+	c.Flags().BoolVar(&f.force, "force", false,
+		"adopt the log even if the bucket has none of a fold's keys, or a stopped store could resume")
 	c.Flags().BoolVar(&f.fleet, "fleet", false, "permit it for all nodes of the bucket")
 	f.changeFlags.add(c)
 	return c
@@ -126,7 +129,8 @@ func (p *program) adoptLog(ctx context.Context, f *adoptFlags, path string, prog
 
 func (p *program) confirmAdoption(ctx context.Context, f *adoptFlags, a *adoption, prog *progress) error {
 	// A program that starts creates a missing bucket, so the fold may be the only copy. Without --yes, the question shows that.
-	if f.yes && !f.force && a.Rows > 0 && a.Removed == a.Rows {
+	// But the nodes of a fleet keep such rows unless the permit is forced.
+	if (f.yes || f.fleet) && !f.force && a.Rows > 0 && a.Removed == a.Rows {
 		return &cli.Error{Code: cli.ExitFailed, Err: fmt.Errorf("bucket %q has none of the fold's %s; nothing was changed", a.Bucket, plural(a.Rows, "key")),
 			Advice: "to keep the rows, first run " + a.keepCommand() + "; to remove them all, add --force"}
 	}

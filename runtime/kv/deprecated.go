@@ -22,6 +22,9 @@ type Incarnation struct {
 	Floor Floor
 	// Samples holds a few applied messages, newest last. It must not be modified.
 	Samples []Sample
+	// SampledLast states that the fold has received no message after the newest sample, or none at all if there is no
+	// sample. A scoped watch then finds a rewound log by such a message. AppendBytes omits it.
+	SampledLast bool
 }
 
 // Owed is the former name of PendingAudit.

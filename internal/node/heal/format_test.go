@@ -48,6 +48,11 @@ func TestFormatOfPermit(t *testing.T) {
 	}
 	testkit.Released(t, "the fleet's permit", stored.Value(), want)
 
+	checked := Permit{Format: permitFormat, Log: 1, Revision: 2, Issued: 3, Checked: "a.,b."}
+	const wantChecked = `{"format":1,"to_log":"1","to_revision":"2","issued":"3","checked_scope":"a.,b."}`
+	testkit.Must(t, checked.Write(ctx, e.JS, "edge"))
+	testkit.Released(t, "a permit without --force", testkit.Value(bucket.Get(ctx, "adopt-log")).Value(), wantChecked)
+
 	testkit.Value(bucket.PutString(ctx, "adopt-log", want))
 	if got, ok, err := readPermit(ctx, e.JS, "edge"); got != permit || !ok || err != nil {
 		t.Errorf("read %+v, %v, %v; want %+v", got, ok, err, permit)

@@ -19,6 +19,7 @@ func metadataOf(s store.Store) (Manifest, error) {
 	}
 	m.Bucket, m.Log, m.Owed = facts.Bucket, facts.Log, facts.Audit
 	m.Log.Floor = kv.Floor{} // only the store has it
+	m.Log.SampledLast = false
 	if m.HasScope = facts.Scope != nil; m.HasScope {
 		if m.Scope, err = kv.ParseScope(string(facts.Scope)); err != nil {
 			return m, fmt.Errorf("%w: %w", store.ErrCorrupt, err)

@@ -104,6 +104,8 @@ func checkDest(dest string) error {
 	defer d.Close()
 	names, err := d.Readdirnames(1)
 	switch {
+	case len(names) > 0 && names[0] == "lost+found": // no rename can replace a mount point
+		return fmt.Errorf("%s is not empty: it is the root of a volume, so name a directory inside it", dest)
 	case len(names) > 0:
 		return fmt.Errorf("%s is not empty: it holds %q", dest, names[0])
 	case errors.Is(err, io.EOF):

@@ -82,6 +82,19 @@ func (st *Stream) Read(
 	}
 }
 
+// ReadUnseen is Read for a message whose size no watch has seen, so that it may be large. info is recent.
+func (st *Stream) ReadUnseen(
+	ctx context.Context, req jsclient.MsgGetRequest, info *jetstream.StreamInfo,
+) (msg jsclient.StoredMsg, found bool, err error) {
+	isLimited := info.Config.MaxMsgSize > 0 && st.IsSmall(uint64(info.Config.MaxMsgSize))
+	if isLimited || st.IsSmall(info.State.Bytes) || jsapi.Local(st.API.Conn, info) {
+		return st.API.Message(ctx, st.Name, req)
+	}
+
+	msg, err = st.readLarge(ctx, req)
+	return msg, err == nil && msg.Seq != 0, err
+}
+
 // readRemote is Read for a reply that may cross a leaf node's link. The message is zero if there is none.
 func (st *Stream) readRemote(
 	ctx context.Context, req jsclient.MsgGetRequest, info *jetstream.StreamInfo,

@@ -271,6 +271,15 @@ func (src *Source) checkResume(ctx context.Context, req kv.OpenRequest, info *je
 		}
 	}
 	answer := protocol.LogIsSame(seen)
+	if answer == protocol.LogUnknown {
+		passed, err := src.passedOwnMessage(ctx, req, info)
+		if err != nil {
+			return 0, fmt.Errorf("look for messages in scope: %w", jsclient.AsBucketError(src.stream.Bucket, err))
+		}
+		if passed {
+			answer = protocol.LogRewound
+		}
+	}
 	if info.Config.Mirror != nil {
 		if answer != protocol.LogRewound || cursor <= seen.Last {
 			src.idle.forget(cursor)

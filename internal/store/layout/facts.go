@@ -117,7 +117,28 @@ func ReadLabels(g store.Getter) (Labels, error) {
 }
 
 // Log reads Facts.Log.
-func Log(g store.Getter) (kv.LogIdentity, error) { return store.LogOf(g) }
+func Log(g store.Getter) (kv.LogIdentity, error) {
+	log, err := store.LogOf(g)
+	if err != nil {
+		return log, err
+	}
+
+	scope, err := store.Meta(g, store.MetaScope)
+	if err == nil && scope != nil && string(scope) != kv.AllKeys().String() {
+		log.SampledLast, err = SampledLast(g, log)
+	}
+	return log, err
+}
+
+// SampledLast returns kv.LogIdentity.SampledLast for a store with that identity. An imported store can have rows
+// without a sample.
+func SampledLast(g store.Getter, log kv.LogIdentity) (bool, error) {
+	if len(log.Samples) > 0 {
+		return true, nil
+	}
+	hasRows, err := store.HasAny(g, store.SpaceData)
+	return err == nil && !hasRows && log.CreatedUnixNano != 0, err
+}
 
 // PendingAudit reads Facts.Audit.
 func PendingAudit(g store.Getter) (kv.PendingAudit, error) { return store.PendingAuditOf(g) }

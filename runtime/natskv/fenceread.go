@@ -83,7 +83,8 @@ func (b *Bucket) fenceEntry(ctx context.Context, i int) (e kv.Entry, found bool,
 	if err := b.ready(ctx); err != nil {
 		return e, false, err
 	}
-	msg, found, err := b.stream.ReadMessage(ctx, jsclient.MsgGetRequest{LastFor: b.stream.Prefix + kv.FenceKey(i)})
+	req := jsclient.MsgGetRequest{LastFor: b.stream.Prefix + kv.FenceKey(i), OrCount: i == 0}
+	msg, found, err := b.stream.ReadMessage(ctx, req)
 	if found {
 		e.Update, err = b.stream.DecodeStored(msg)
 	}

@@ -220,6 +220,8 @@ type MsgGetRequest struct {
 	Seq     uint64 `json:"seq,omitempty"`
 	LastFor string `json:"last_by_subj,omitempty"`
 	NextFor string `json:"next_by_subj,omitempty"` // the first from Seq on
+	// OrCount lets the stream's info show that the literal subject LastFor has no message.
+	OrCount bool `json:"-"`
 }
 
 // Message sends a STREAM.MSG.GET; found is false when there is no such message. kvstream says when that is safe.
@@ -241,11 +243,22 @@ func (a API) MessageOnce(ctx context.Context, stream string, req MsgGetRequest) 
 	switch {
 	case Code(err) == codeNoMessage:
 		return StoredMsg{}, nil
+	case Code(err) == codeClusterUnavailable && req.OrCount:
+		if a.lacksSubject(ctx, stream, req.LastFor) {
+			return StoredMsg{}, nil
+		}
 	case err == nil && reply.Message.Seq == 0:
 		err = fmt.Errorf("request STREAM.MSG.GET.%s: %w", stream, ErrUnparsable)
 	}
 	a.Reach.NoteStored(reply.Message.Seq)
 	return reply.Message, err
+}
+
+// lacksSubject reports whether a stream leader that is in contact with a majority has no message of a literal subject.
+// Unlike STREAM.MSG.GET, that needs no meta leader.
+func (a API) lacksSubject(ctx context.Context, stream, subject string) bool {
+	info, err := a.streamInfoOnce(ctx, stream, map[string]string{"subjects_filter": subject})
+	return err == nil && info.State.Subjects[subject] == 0
 }
 
 // MessageSize returns the size that the server's limits apply to.

@@ -11,7 +11,9 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/fold/failure"
+	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/internal/sys/shell"
 )
 
 // Wanted is what a bucket should have, beyond what fold needs of any.
@@ -160,7 +162,30 @@ func (b *Bucket) checkSide(ctx context.Context, k side.Kind, want Wanted) (s Str
 	if err != nil {
 		return s, append(all, b.unchecked(s.Name, "settings", err))
 	}
-	return s, slices.Concat(all, replicaFindings(found.Info), b.sideFindings(k, s, wrong))
+	all = slices.Concat(all, replicaFindings(found.Info), b.clusterFindings(ctx, found.Info))
+	return s, slices.Concat(all, b.sideFindings(k, s, wrong))
+}
+
+// clusterFindings reports a side bucket that is in another cluster than b, although no placement says so.
+func (b *Bucket) clusterFindings(ctx context.Context, side *jetstream.StreamInfo) []Finding {
+	if !jsapi.Clustered(side) {
+		return nil
+	}
+	data, _ := b.info(ctx) // another finding has the error
+	if data == nil || !jsapi.Clustered(data) || data.Cluster.Name == side.Cluster.Name {
+		return nil
+	}
+	if p := data.Config.Placement; p != nil && p.Cluster != "" { // the finding about the placement covers it
+		return nil
+	}
+
+	name, cluster := side.Config.Name, data.Cluster.Name
+	return []Finding{{
+		Level: Note, Subject: name, Topic: "cluster",
+		Text: fmt.Sprintf("stream %s is in cluster %s, but its bucket is in %s, so it fails while they are apart",
+			name, side.Cluster.Name, cluster),
+		Hint: "to move it, give the bucket a placement: " + b.fixCommand("--cluster "+shell.Words(cluster)),
+	}}
 }
 
 // replicaFindings reports the servers of a stream that are down.

@@ -114,7 +114,7 @@ const createWait = 2 * time.Second
 // create relies on a lookup afterwards rather than on the answer: another node may have been first, and some providers
 // answer late or in another format.
 func (s *Set) create(ctx context.Context, k Kind, c *jetstream.StreamConfig) (Found, error) {
-	refused := s.api.Request(ctx, "STREAM.CREATE."+c.Name, c, nil)
+	refused := s.createBeside(ctx, c)
 	mayExist := errors.Is(refused, jsapi.ErrUnparsable) || hasCode(refused, jetstream.JSErrCodeStreamNameInUse)
 	if refused == nil || mayExist {
 		s.await(ctx, c.Name, createWait, replicated)
@@ -124,6 +124,41 @@ func (s *Set) create(ctx context.Context, k Kind, c *jetstream.StreamConfig) (Fo
 		return Found{}, s.notCreated(k, c, refused)
 	}
 	return found, err
+}
+
+// createBeside creates a stream in the cluster of the data bucket. Without a placement, a server would choose the
+// connection's cluster. The placement is then reset, which moves nothing, since nodes keep it equal to the data
+// bucket's.
+func (s *Set) createBeside(ctx context.Context, c *jetstream.StreamConfig) error {
+	if cluster := s.otherCluster(ctx, c); cluster != "" {
+		placed := *c
+		placed.Placement = &jetstream.Placement{Cluster: cluster}
+		if c.Placement != nil {
+			placed.Placement.Tags = c.Placement.Tags
+		}
+
+		if s.api.Request(ctx, "STREAM.CREATE."+c.Name, &placed, nil) == nil {
+			s.await(ctx, c.Name, createWait, replicated)
+			_ = s.update(ctx, c.Name, settings{"placement": c.Placement}) // Maintain does it otherwise
+			return nil
+		}
+	}
+	return s.api.Request(ctx, "STREAM.CREATE."+c.Name, c, nil)
+}
+
+// otherCluster returns the data bucket's cluster if a stream with these settings might be created in another, or "".
+func (s *Set) otherCluster(ctx context.Context, c *jetstream.StreamConfig) string {
+	connected := s.api.JS.Conn().ConnectedClusterName()
+	isPlaced := c.Placement != nil && c.Placement.Cluster != ""
+	if isPlaced || connected == "" {
+		return ""
+	}
+
+	data, err := s.dataInfo(ctx)
+	if err != nil || !jsapi.Clustered(data) || data.Cluster.Name == connected {
+		return ""
+	}
+	return data.Cluster.Name
 }
 
 // Remove deletes a side bucket. It returns ErrMissing if there is none, and ErrForeign unless the bucket is proven to be one.

@@ -74,7 +74,8 @@ func findStuck(s *inspection) {
 	if s.Stuck == nil {
 		return
 	}
-	hint := "nothing is applied until the call returns: check what it waits for, or restart the process"
+	hint := "nothing is applied until the call returns: check what it waits for; " +
+		"restart the process if it hangs, but not if it is only slow"
 	if s.Stuck.Part == StuckCommit && !s.Store.InMemory {
 		hint = "check the disk under " + s.Store.Path
 	}
@@ -96,6 +97,25 @@ func findHungWork(s *inspection) {
 func findBehind(s *inspection) {
 	if !s.BehindSince.IsZero() && s.now.Sub(s.BehindSince) > maxBehind {
 		s.add("", "%s behind, at revision %d of %d", s.now.Sub(s.BehindSince).Round(time.Second), s.Applied, s.Head)
+	}
+}
+
+// A table's writes count as failing after failingWrites in a row, until writesFailFor has passed without another.
+const failingWrites, writesFailFor = 3, 5 * time.Minute
+
+func findWritesFailing(s *inspection) {
+	if !s.WatchUp { // that condition says more
+		return
+	}
+	for _, t := range s.Tables {
+		w := t.Writes
+		if w == nil || w.FailedInARow < failingWrites {
+			continue
+		}
+		if w.LastFailed.After(s.Since) && s.now.Sub(w.LastFailed) < writesFailFor {
+			s.add("the errors that the program gets name the cause, such as a missing permission or a full bucket",
+				"the last %d writes to table %s have failed, or their outcome is unknown", w.FailedInARow, t.Name)
+		}
 	}
 }
 

@@ -53,6 +53,9 @@ type WriteCounts struct {
 	// Conflict counts the errors that match ErrConflict. Refused counts all others, such as a *Rejection or ErrFencedOut.
 	Conflict uint64 `json:"conflict"`
 	Refused  uint64 `json:"refused"`
+	// FailedInARow counts the latest writes that were all Unknown or NotWritten. LastFailed is when the last one ended.
+	FailedInARow uint64    `json:"failed_in_a_row,omitempty"`
+	LastFailed   time.Time `json:"last_failed,omitzero"`
 	// Times has the duration of each call, with its wait for this node.
 	Times Durations `json:"-"`
 }
@@ -99,8 +102,18 @@ func (w *writer) count(began time.Time, err error) {
 	s, took := &v.t.writes, time.Since(began)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	*s.counts.counterOf(err)++
-	s.counts.Times.add(took)
+	c := &s.counts
+	counter := c.counterOf(err)
+	*counter++
+	c.Times.add(took)
+
+	switch counter {
+	case &c.Unknown, &c.NotWritten:
+		c.FailedInARow++
+		c.LastFailed = began.Add(took)
+	case &c.Stored, &c.NotApplied, &c.Conflict:
+		c.FailedInARow = 0
+	}
 }
 
 // finish counts a call like count, and returns its error with a hint if the bucket is lost.

@@ -133,7 +133,7 @@ func TestFleetCommands(t *testing.T) {
 		}
 		return strings.Contains(r.out+r.err, "missing: c\n")
 	})
-	expect("top", cli.ExitOK, "test: 1 not ready, 2 with problems, 0 fine; revision 4\n")
+	expect("top", cli.ExitOK, "test: 1 not strictly ready, 2 with problems, 0 fine; revision 4\n")
 	expect("fleet forget a", cli.ExitFailed, "is running")
 	expect("fleet forget --missing", cli.ExitOK, "Forgot 1 node: c\n")
 	expect("wait 2", cli.ExitOK, "route.t.a: 2 applied\n")

@@ -93,7 +93,8 @@ func (f fleetFrame) lines(terminal int) (lines []string, tones []health) {
 	add := func(h health, format string, args ...any) {
 		lines, tones = append(lines, cutLine(cli.Cell(fmt.Sprintf(format, args...)), terminal)), append(tones, h)
 	}
-	add(healthy, "%s: %d not ready, %d with problems, %d fine%s", f.Bucket, count[unready], count[troubled], count[healthy],
+	add(healthy, "%s: %d not strictly ready, %d with problems, %d fine%s",
+		f.Bucket, count[unready], count[troubled], count[healthy],
 		strings.TrimSuffix(fmt.Sprint("; revision ", newest), "; revision 0"))
 	table := [][]string{{"NODES", "CAUSE", "ROWS", "LAG", "VERSION"}}
 	for _, c := range causes {

@@ -7,15 +7,19 @@ groups:
       - record: fold:problem
         expr: fold_state{state="stopped"} == 1
         labels: {problem: FoldStopped}
+      # A hook that has returned from a call of over 10 s is slow. Its next call gets 15 min to return too.
+      - record: fold:slow_hook
+        expr: increase(fold_flush_duration_seconds_count{part="hook"}[15m])
+          > ignoring (le) increase(fold_flush_duration_seconds_bucket{part="hook", le=~"10(\\.0)?"}[15m])
       - record: fold:problem
-        expr: fold_flush_busy_seconds > 30
+        expr: fold_flush_busy_seconds > 30 unless fold:slow_hook
         labels: {problem: FoldHookStuck}
       - record: fold:problem
         expr: fold_flush_failures > 0 unless ignoring (state) fold_state{state="stopped"} == 1
         labels: {problem: FoldFlushFailing}
       # A node that has just started gets ten minutes to catch up.
       - record: fold:problem
-        expr: fold_behind_seconds > 60 and fold_flush_failures == 0 and ignoring (state) fold_state{state=~"live|hydrating"} == 1
+        expr: fold_behind_seconds > 60 and fold_flush_failures == 0 and ignoring (state) fold_state{state=~"live|hydrating|stuck"} == 1
           unless (fold_behind_seconds <= 600 and ignoring (state) fold_state{state="hydrating"} == 1)
         labels: {problem: FoldBehind}
       - record: fold:problem
@@ -48,6 +52,12 @@ groups:
       - record: fold:problem
         expr: fold_condition{condition="bucket_full"} == 1
         labels: {problem: FoldBucketFilling}
+      # Conflicts and refused values are the program's business. One failure is no share.
+      - record: fold:failed_writes
+        expr: sum without (table, outcome) (increase(fold_writes_total{outcome=~"not_written|unknown"}[5m]))
+      - record: fold:problem
+        expr: fold:failed_writes > 1.5 and fold:failed_writes > 0.1 * sum without (table, outcome) (increase(fold_writes_total[5m]))
+        labels: {problem: FoldWritesFailing}
       - record: fold:problem
         expr: fold_store_damaged == 1
         labels: {problem: FoldStoreDamaged}
@@ -142,6 +152,16 @@ groups:
           nodes: *nodes
           description: It applies updates, but has a backlog.
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldbehind
+
+      # A short burst of failures, as in an election, has left the window after five minutes.
+      - alert: FoldWritesFailing
+        expr: count by (namespace, job, bucket, fold, problem) (fold:problem{problem="FoldWritesFailing"} and fold:problem offset 6m)
+        labels: {severity: critical}
+        annotations:
+          summary: Writes to fold {{ $labels.fold }} fail, on {{ $value }} of its nodes
+          nodes: *nodes
+          description: Over a tenth of their writes are not stored, or have an unknown outcome. The program's errors name the cause.
+          runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldwritesfailing
 
       - alert: FoldWatchDown
         expr: count by (namespace, job, bucket, fold, problem) (fold:problem{problem="FoldWatchDown"} and fold:problem offset 2m

@@ -487,3 +487,71 @@ tests:
         exp_samples:
           - {labels: '{alertname="FoldImpaired", condition="origin_lost", severity="critical"}', value: 1}
           - {labels: '{alertname="FoldImpaired", condition="not_unique", severity="warning"}', value: 1}
+
+  # Only a and b keep failing. The others have conflicts, one failure, a short burst, and a small share.
+  - interval: 15s
+    input_series:
+      - series: fold_writes_total{instance="a", fold="edge", table="Route", outcome="stored"}
+        values: 5x80
+      - series: fold_writes_total{instance="a", fold="edge", table="Route", outcome="not_written"}
+        values: 0+3x80
+      - series: fold_writes_total{instance="b", fold="edge", table="Route", outcome="stored"}
+        values: 0+7x80
+      - series: fold_writes_total{instance="b", fold="edge", table="Route", outcome="unknown"}
+        values: 0+3x80
+      - series: fold_writes_total{instance="c", fold="edge", table="Route", outcome="stored"}
+        values: 0+1x80
+      - series: fold_writes_total{instance="c", fold="edge", table="Route", outcome="conflict"}
+        values: 0+9x80
+      - series: fold_writes_total{instance="c", fold="edge", table="Route", outcome="not_written"}
+        values: 0x80
+      - series: fold_writes_total{instance="d", fold="edge", table="Route", outcome="stored"}
+        values: 1x80
+      - series: fold_writes_total{instance="d", fold="edge", table="Route", outcome="unknown"}
+        values: 0x8 1x72
+      - series: fold_writes_total{instance="e", fold="edge", table="Route", outcome="stored"}
+        values: 0+1x80
+      - series: fold_writes_total{instance="e", fold="edge", table="Route", outcome="unknown"}
+        values: 0x8 30 60x71
+      - series: fold_writes_total{instance="f", fold="edge", table="Route", outcome="stored"}
+        values: 0+100x80
+      - series: fold_writes_total{instance="f", fold="edge", table="Route", outcome="not_written"}
+        values: 0+1x80
+    alert_rule_test:
+      - {alertname: FoldWritesFailing, eval_time: 5m}
+      - alertname: FoldWritesFailing
+        eval_time: 8m30s
+        exp_alerts:
+          - exp_labels: {problem: FoldWritesFailing, fold: edge, severity: critical}
+            exp_annotations:
+              summary: Writes to fold edge fail, on 2 of its nodes
+              nodes: a b
+              description: Over a tenth of their writes are not stored, or have an unknown outcome. The program's errors name the cause.
+              runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldwritesfailing
+
+  # Each call of a slow hook takes a minute.
+  - interval: 15s
+    input_series:
+      - series: fold_flush_busy_seconds{instance="a", fold="edge", part="hook"}
+        values: 0+15x3 0+15x3 0+15x3
+      - series: fold_flush_duration_seconds_count{instance="a", fold="edge", part="hook"}
+        values: 5x3 6x3 7x3
+      - series: fold_flush_duration_seconds_bucket{instance="a", fold="edge", part="hook", le="10"}
+        values: 5x11
+      - series: fold_behind_seconds{instance="a", fold="edge"}
+        values: 0+15x11
+      - series: fold_flush_failures{instance="a", fold="edge"}
+        values: 0x11
+      - series: fold_state{instance="a", fold="edge", state="stuck"}
+        values: 1x11
+    alert_rule_test:
+      - {alertname: FoldHookStuck, eval_time: 2m45s}
+      - alertname: FoldBehind
+        eval_time: 2m45s
+        exp_alerts:
+          - exp_labels: {problem: FoldBehind, fold: edge, severity: warning}
+            exp_annotations:
+              summary: Fold edge is more than a minute behind, on 1 of its nodes
+              nodes: a
+              description: It applies updates, but has a backlog.
+              runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldbehind

@@ -74,6 +74,9 @@ func examples(now time.Time) map[string]example {
 		"reconcile_failing":    {"", func(s *status) { s.Reconcilers = []runtime.ReconcileStatus{{BusySince: earlier}} }},
 		"unconfirmed":          {"", func(s *status) { s.Unconfirmed = 1 }},
 		"audit_pending":        {"", func(s *status) { s.Owed = "markers" }},
+		"writes_failing": {"", func(s *status) {
+			s.Tables[0].Writes = &runtime.WriteCounts{FailedInARow: 3, LastFailed: now}
+		}},
 	}
 }
 

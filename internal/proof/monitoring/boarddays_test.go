@@ -75,8 +75,9 @@ func TestBoardShowsWhatIsTrue(t *testing.T) {
 	}{
 		"nothing is scraped": {nil, nil, empty},
 		"all is well": {soundNode(nil), soundNode(nil), map[string]string{
-			"Folds not ready": "0", "Furthest behind": "0", "Most rejected keys in a table": "0",
-			"Mass delete, last 15 min": "0", "Nodes missing for 4 min": "0", "Readiness": "2", "Time behind": "0",
+			"Folds not strictly ready": "0", "Furthest behind": "0", "Most rejected keys in a table": "0",
+			"Mass delete, last 15 min": "0", "Nodes missing for 4 min": "0",
+			"Strict readiness": "2", "Time behind": "0",
 			"Elections with a leader": "1", "Nodes with problems": nothing, "Nodes by problem": nothing,
 			"Consecutive failures": nothing, "Rejected keys by table": nothing, "Updates of no table": nothing,
 			"Share of rows changed": nothing, "Nodes with a failing side bucket": nothing, "Sessions": nothing,
@@ -84,11 +85,13 @@ func TestBoardShowsWhatIsTrue(t *testing.T) {
 			"Candidates that are unfit, or whose work failed":        nothing,
 		}},
 		"one node is down": {soundNode(nil), downNode(), map[string]string{
-			"Folds not ready": "1", "Nodes missing for 4 min": "1", "Readiness": "0", // 1 for a, and -1 for b
+			"Folds not strictly ready": "1", "Nodes missing for 4 min": "1",
+			"Strict readiness":    "0", // 1 for a, and -1 for b
 			"Nodes with problems": "b:FoldNodesMissing",
 		}},
 		"both are down": {downNode(), downNode(), map[string]string{
-			"Folds not ready": "2", "Nodes missing for 4 min": "2", "Readiness": "-2", "Furthest behind": nothing,
+			"Folds not strictly ready": "2", "Nodes missing for 4 min": "2",
+			"Strict readiness": "-2", "Furthest behind": nothing,
 			"Most rejected keys in a table": nothing, "Mass delete, last 15 min": nothing,
 		}},
 		"NATS is down": {cutOff, cutOff, map[string]string{

@@ -28,16 +28,18 @@ func run(t *testing.T, stdin, name string, args ...string) {
 	}
 }
 
-// startPrometheus scrapes target with the alert rules loaded, and returns its own URL.
-func startPrometheus(t *testing.T, target string) string {
+// startPrometheus scrapes two jobs with the alert rules loaded, and returns its own URL.
+func startPrometheus(t *testing.T, target, writer string) string {
 	dir := t.TempDir()
 	rules, err := filepath.Abs(root + "deploy/prometheus/alerts.yml")
 	testkit.Must(t, err)
 	testkit.Must(t, os.WriteFile(filepath.Join(dir, "prometheus.yml"), fmt.Appendf(nil, `
 global: {scrape_interval: 3s, evaluation_interval: 3s}
 rule_files: [%q]
-scrape_configs: [{job_name: fold, static_configs: [{targets: [%q], labels: {namespace: test}}]}]
-`, rules, target), 0o600))
+scrape_configs:
+  - {job_name: fold, static_configs: [{targets: [%q], labels: {namespace: test}}]}
+  - {job_name: writer, static_configs: [{targets: [%q], labels: {namespace: test}}]}
+`, rules, target, writer), 0o600))
 	log, err := os.Create(filepath.Join(dir, "log"))
 	testkit.Must(t, err)
 	defer log.Close()
@@ -74,8 +76,8 @@ func TestPrometheus(t *testing.T) {
 	s, nodes := startFleet(t)
 	run(t, fetch(t, s.URL+"/metrics"), "promtool", "check", "metrics")
 	run(t, "", "promtool", "test", "rules", root+"deploy/prometheus/alerts_test.yml", root+"deploy/prometheus/fleets_test.yml")
-	p := startPrometheus(t, s.Listener.Addr().String())
-	testkit.Eventually(t, "two scrapes", func() bool { return len(evaluate(t, p, "sum_over_time(up[5m]) >= 2")) > 0 })
+	p := startPrometheus(t, s.Listener.Addr().String(), serveHalfFull(t).Listener.Addr().String())
+	testkit.Eventually(t, "two scrapes", func() bool { return len(evaluate(t, p, "sum_over_time(up[5m]) >= 2")) == 2 })
 	queries := boardQueries(t)
 	for _, q := range queries {
 		found := evaluate(t, p, strings.ReplaceAll(q.Expr, " > 0", "")) // many panels hide their zeros

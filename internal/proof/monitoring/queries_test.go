@@ -109,7 +109,7 @@ func TestFleet(t *testing.T) {
 	s, _ := startFleet(t)
 	scrape, reference := fetch(t, s.URL+"/metrics"), read(t, "docs/reference/metrics.md")
 	t.Run("values", func(t *testing.T) { wantValues(t, scrape) })
-	halfFull := scrapeHalfFull(t)
+	halfFull := fetch(t, serveHalfFull(t).URL+"/metrics")
 	t.Run("bucket", func(t *testing.T) { wantBucketUsed(t, scrape, halfFull) })
 	t.Run("names", func(t *testing.T) {
 		if problems, err := promlint.New(strings.NewReader(scrape)).Lint(); err != nil || len(problems) > 0 {

@@ -209,6 +209,7 @@ func (b *Builder) start(ctx context.Context) (_ *Fold, err error) {
 	if err := b.openJournal(f, &cfg); err != nil {
 		return nil, fmt.Errorf("start fold of bucket %q: open the journal: %w", b.name, err)
 	}
+	f.warnOfUnmatchedScope()
 	f.begin(cfg)
 	if f.sink.journal != nil {
 		f.keepJournal()

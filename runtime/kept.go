@@ -210,7 +210,11 @@ func (v *keptView) row(t *table, key string, marker kv.Version) (*keptRow, error
 // findKept is viewKept and row for one key. It sends no request unless the fold has a row there, or may get one.
 func (w *writer) findKept(ctx context.Context, key string, marker kv.Version, read time.Time) (*keptRow, error) {
 	f, t := w.fold(), w.keptTable()
-	if t == nil || !mayKeepOrGet(f, t, key, mustCatchUp(ctx, f)) {
+	if t == nil {
+		return nil, nil
+	}
+	warnIfOutsideScope(f, t, key)
+	if !mayKeepOrGet(f, t, key, mustCatchUp(ctx, f)) {
 		return nil, nil
 	}
 

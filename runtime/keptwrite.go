@@ -60,6 +60,7 @@ func (k *keptWrite) run(ctx context.Context, send plan.Send) (kv.Version, error)
 		return send(ctx, k.ops)
 	}
 	k.warnOfCreates(ctx)
+	k.warnOfScopedWrites()
 	k.behind = k.f.o.KeptRowsExist && mustCatchUp(ctx, k.f)
 
 	for range keptAttempts {

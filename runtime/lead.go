@@ -270,6 +270,7 @@ func (f *Fold) Elect(ctx context.Context, name string, ttl time.Duration, work f
 const resumePoll = 250 * time.Millisecond
 
 func (f *Fold) lead(ctx context.Context, name string, ttl time.Duration, work func(*elect.Term) error) error {
+	f.warnOfScopedElection(name)
 	c := f.newCandidate(name, ttl)
 	defer c.Role.Close()
 	c.Lingers = true

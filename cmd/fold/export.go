@@ -17,6 +17,7 @@ import (
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/artifact/transport"
+	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 	"github.com/typedfold/fold/runtime/store/logstore"
 	"github.com/typedfold/fold/runtime/store/pebblestore"
@@ -266,6 +267,9 @@ func (p *program) printExported(json bool, done exported) {
 	}
 	a := done.Artifact
 	fmt.Fprintf(p.Result, "The artifact %s of %s is at cursor %s: %s, %d bytes.\n", a.Name, bucketText(a.Bucket), a.Cursor, plural(a.Files, "file"), a.Bytes)
+	if a.Scope != "" && a.Scope != kv.AllKeys().String() {
+		fmt.Fprintf(p.Result, "It has only the keys of the scope %s.\n", a.Scope)
+	}
 	if done.To != "" {
 		fmt.Fprintf(p.Result, "It is in %s.\n", done.To)
 	}

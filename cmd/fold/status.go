@@ -192,6 +192,7 @@ func (t *target) printFold(out io.Writer, f *foldhttp.FoldReport) {
 	if m := f.Fleet; m != nil {
 		cli.Line(w, "  fleet", fmt.Sprintf("node %s, version %s", m.Name, m.Version))
 	}
+	cli.Line(w, "  scope", f.Scope)
 	cli.Line(w, "  revision", fmt.Sprintf("applied up to %d of %d, durable up to %d", f.Applied, f.Head, f.Durable))
 	cli.Line(w, "  behind for", elapsed(f.BehindSince, now))
 	if m := f.Mirror; m.Unchecked != "" && m.Parted == "" {

@@ -21,6 +21,8 @@ type refillSearch struct {
 	found    bool      // the result of that search
 	next     time.Time // no listing begins earlier
 	nodes    int       // see waitingNodes
+	copied   logEnd    // of the mirror when it was last seen without a lag
+	copiedAt time.Time
 }
 
 // logEnd changes with every write to a bucket.
@@ -52,10 +54,9 @@ func (f *Follower) adoptsInMemory() bool {
 func (f *Follower) isRefilled(info kv.LogInfo) bool {
 	s, end := &f.refill, logEnd{info.Created.UnixNano(), info.LastTime.UnixNano(), info.Last}
 	log, canList := f.cfg.Watcher.(kv.Reader)
-	mayBeCopying := info.Mirror && (info.Lag > 0 || !info.Connected)
 
 	switch {
-	case info.Messages <= info.Reserved, mayBeCopying:
+	case info.Messages <= info.Reserved, info.Mirror && !s.hasCopied(info, end):
 		return false
 	case end == s.searched:
 		return s.found
@@ -74,6 +75,30 @@ func (f *Follower) isRefilled(info kv.LogInfo) bool {
 		s.next = time.Now().Add(pace.Jitter(pace.Listings(f.waitingNodes(), listed)))
 	}
 	return found
+}
+
+// copiedFor is how long a mirror counts as caught up after a reading without a lag. The repair that follows takes
+// another reading, which beside a busy origin has a small lag again.
+const copiedFor = 30 * time.Second
+
+// hasCopied notes a reading of a mirror, and reports whether the mirror has caught up with its origin.
+func (s *refillSearch) hasCopied(info kv.LogInfo, end logEnd) bool {
+	if info.Connected && info.Lag == 0 {
+		s.copied = end
+		s.copiedAt = time.Now()
+		return true
+	}
+
+	isSameMirror := s.copied.created == end.created && s.copied.last <= end.last
+	return isSameMirror && nearlyCopied(info) && time.Since(s.copiedAt) < copiedFor
+}
+
+// smallLag is the lag in messages up to which a mirror may have caught up at any moment.
+const smallLag = 1000
+
+// nearlyCopied reports whether a mirror has only a small lag. Beside a busy origin, few readings show none at all.
+func nearlyCopied(info kv.LogInfo) bool {
+	return info.Mirror && info.Connected && info.Lag > 0 && info.Lag <= smallLag
 }
 
 // findLastingRow lists the fold's scope up to the first lasting row, and counts the keys before that.

@@ -24,6 +24,7 @@ const (
 	permitPoll       = 500 * time.Millisecond
 	maxRestorePause  = time.Minute
 	leastBucketPause = 5 * time.Second
+	leastMirrorPause = 100 * time.Millisecond
 )
 
 var (
@@ -64,7 +65,8 @@ func (f *Follower) awaitRemedy(err error, report *repair.Report, tried repair.Pe
 			f.post(remedyFound{errRestoreAgain})
 			return
 		case <-lookForBucket:
-			switch info, ok := f.currentLog(); {
+			info, ok := f.currentLog()
+			switch {
 			case !ok:
 			case !errors.Is(err, kv.ErrLogRewound) && info.Created.UnixNano() == f.log.getIdentity().CreatedUnixNano:
 				f.post(remedyFound{errBucketBack})
@@ -74,6 +76,9 @@ func (f *Follower) awaitRemedy(err error, report *repair.Report, tried repair.Pe
 				return
 			}
 			lookForBucket = bucketPause()
+			if ok && f.awaitsRefill() && nearlyCopied(info) {
+				lookForBucket = time.After(pace.Jitter(pace.Interval(leastMirrorPause, pace.Guard, f.waitingNodes())))
+			}
 		case <-f.ctx.Done():
 			return
 		}

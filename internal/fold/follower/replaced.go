@@ -50,6 +50,11 @@ func retrierOf(cfg *Config) Retrier {
 // Asker asks the log about the events of the flush in progress.
 type Asker struct{ f *Follower }
 
+// HasHistory reports whether the log delivers values that it has replaced. It is false for the zero Asker.
+func (a Asker) HasHistory() bool {
+	return a.f != nil && a.f.cfg.Reader != nil && a.f.Retention().History
+}
+
 // attempt is what the loop knows about an attempt at a flush's hooks.
 type attempt struct {
 	failures            int

@@ -153,3 +153,35 @@ func TestALargeFleetRarelyListsTheBucketThatItWaitsFor(t *testing.T) {
 		}
 	})
 }
+
+// busyMirror is a mirror beside a busy origin. It shows no lag only in one tenth of each second.
+type busyMirror struct{ *kvtest.Log }
+
+func (m busyMirror) Info(ctx context.Context) (kv.LogInfo, error) {
+	info, err := m.Log.Info(ctx)
+	info.Mirror = true
+	info.Connected = true
+	if time.Now().Nanosecond() >= int(time.Second/10) {
+		info.Lag = 20
+	}
+	return info, err
+}
+
+func TestANodeInMemorySoonTakesABusyMirror(t *testing.T) {
+	for range 5 {
+		synctest.Test(t, func(t *testing.T) {
+			log := kvtest.NewLog(kvtest.Options{Bucket: "tunnels"})
+			log.Set("note.old", "{}")
+			db := foldtest.Open(t, ownedv1fold.Tunnels, fold.InMemory(), onBucket(busyMirror{log}))
+
+			log.Recreate()
+			time.Sleep(10 * time.Second)
+			log.Set("note.new", "{}")
+			time.Sleep(20 * time.Second)
+
+			if _, got, err := db.Tables.Note.Get(t.Context(), ownedv1fold.NoteKey{ID: "new"}); !got || err != nil {
+				t.Errorf("the node has the new mirror's row: %v (%v), want true", got, err)
+			}
+		})
+	}
+}

@@ -101,6 +101,38 @@ func Example_readingScope() {
 	// acme.example <nil>
 }
 
+// Run a controller for one tenant, under an election of its own.
+func Example_scopedController() {
+	ctx, nc, dir, stop := sandbox.Start("edge")
+	defer stop()
+
+	tenant := "acme"
+	db, err := fold.Open(ctx, nc, dir, routesv1fold.Edge, fold.Scope(routesv1fold.RouteByTenant(tenant).String()))
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer db.Close()
+	if _, err := db.Tables.Route.Put(ctx, &routesv1.Route{Tenant: tenant, Domain: "shop.example"}); err != nil {
+		log.Fatal(err)
+	}
+
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	check := func(_ context.Context, key routesv1fold.RouteKey, _ *routesv1.Route) error {
+		fmt.Println("checking", key.Domain)
+		cancel()
+		return nil
+	}
+
+	err = db.Elect(ctx, "probe/"+tenant, 10*time.Second, func(ctx context.Context) error {
+		return db.Tables.Route.Reconcile(ctx, check)
+	})
+	if !errors.Is(err, context.Canceled) {
+		log.Fatal(err)
+	}
+	// Output: checking shop.example
+}
+
 // Put, create and delete a row.
 func Example_writersPut() {
 	ctx, db, stop := readWriteOpen() // acme has blog.example and shop.example

@@ -1,0 +1,173 @@
+package fold
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/typedfold/fold/runtime/keyenc"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/schema"
+)
+
+// This file warns where a fold with a scope acts as if it had the whole bucket. Each of these is right in some
+// programs, so none is refused.
+
+// warnOfUnmatchedScope logs each prefix of the scope that no key of any table begins with.
+func (f *Fold) warnOfUnmatchedScope() {
+	var tables []*schema.Table
+	var patterns []string
+	for _, t := range f.sink.tables {
+		tables = append(tables, t.Schema)
+		patterns = append(patterns, t.Schema.Key())
+	}
+	if len(tables) == 0 {
+		return
+	}
+
+	for _, prefix := range f.o.Scope.List() {
+		if hasKeysUnder(tables, prefix) {
+			continue
+		}
+
+		hint := "take the prefix from a generated function, such as RouteByTenant(tenant).String()"
+		if escaped := escapedPrefix(tables, prefix); escaped != "" {
+			hint = fmt.Sprintf("keys are escaped, so write %q, or %s", escaped, hint)
+		}
+		f.sink.log.Warn("fold: no table has keys with this prefix of the scope, so it selects no row",
+			"prefix", prefix, "patterns", strings.Join(patterns, " "), "hint", hint)
+	}
+}
+
+func hasKeysUnder(tables []*schema.Table, prefix string) bool {
+	return slices.ContainsFunc(tables, func(t *schema.Table) bool { return mayBeginWith(t, prefix) })
+}
+
+// mayBeginWith reports whether a key of t may begin with prefix. An unfinished token of a variable fits any encoding.
+func mayBeginWith(t *schema.Table, prefix string) bool {
+	tokens := strings.Split(prefix, ".")
+	for i, token := range tokens {
+		part, ok := patternAt(t, i)
+		isUnfinished := i == len(tokens)-1
+
+		switch {
+		case !ok:
+			return false
+		case isUnfinished:
+			return part.Var >= 0 || strings.HasPrefix(part.Literal, token)
+		case part.Var < 0 && part.Literal != token:
+			return false
+		case part.Var >= 0 && !mayEncodeAs(&t.Vars[part.Var], token):
+			return false
+		}
+	}
+	return true
+}
+
+// patternAt returns the part of a table's pattern for the token at a position of a key.
+func patternAt(t *schema.Table, i int) (schema.Token, bool) {
+	if i < len(t.Pattern) {
+		return t.Pattern[i], true
+	}
+	return t.Pattern[len(t.Pattern)-1], t.HasTail()
+}
+
+func mayEncodeAs(v *schema.Var, token string) bool {
+	return v.Enc == keyenc.EncEnumName || keyenc.InImage(v.Enc, v.Kind, token)
+}
+
+// escapedPrefix returns a prefix that a table's keys do begin with, if escaping its values gives one. Otherwise it is
+// "".
+func escapedPrefix(tables []*schema.Table, prefix string) string {
+	for _, t := range tables {
+		tokens := strings.Split(prefix, ".")
+		for i, token := range tokens[:len(tokens)-1] {
+			part, ok := patternAt(t, i)
+			if ok && part.Var >= 0 && !mayEncodeAs(&t.Vars[part.Var], token) {
+				tokens[i] = string(keyenc.AppendESC(nil, token))
+			}
+		}
+		if escaped := strings.Join(tokens, "."); mayBeginWith(t, escaped) {
+			return escaped
+		}
+	}
+	return ""
+}
+
+// partialPrefixes returns the prefixes of the scope that select only a part of a table.
+func (f *Fold) partialPrefixes() []string {
+	return slices.DeleteFunc(f.o.Scope.List(), func(prefix string) bool {
+		return !slices.ContainsFunc(f.sink.tables, func(t *table) bool {
+			return !f.o.Scope.Contains(t.Schema.Prefix()) && mayBeginWith(t.Schema, prefix)
+		})
+	})
+}
+
+// namesScope reports whether an election's name has the last value of one of the prefixes, such as a tenant.
+func namesScope(name string, prefixes []string) bool {
+	return slices.ContainsFunc(prefixes, func(prefix string) bool {
+		prefix = strings.TrimSuffix(prefix, ".")
+		token := prefix[strings.LastIndexByte(prefix, '.')+1:]
+		value, err := keyenc.ParseESC(token)
+		isDecoded := err == nil && value != ""
+		return strings.Contains(name, token) || (isDecoded && strings.Contains(name, value))
+	})
+}
+
+// warnOfScopedElection logs, once for each election, that its leader sees only a part of a table. name is "" for Lead.
+func (f *Fold) warnOfScopedElection(name string) {
+	partial := f.partialPrefixes()
+	if len(partial) == 0 || namesScope(name, partial) {
+		return
+	}
+	if _, warned := f.warnedElections.LoadOrStore(name, true); warned {
+		return
+	}
+
+	scope := f.o.Scope.String()
+	hint := fmt.Sprintf("hold an election for each scope, by passing Elect a name such as %q; "+
+		"or elect only among nodes without fold.Scope", strings.TrimPrefix(name+"/"+partial[0], "/"))
+	f.sink.log.Warn("fold: a leader elected on this node sees only its scope, and does no work for the other rows",
+		"election", name, "scope", scope, "hint", hint)
+}
+
+// warnIfOutsideScope logs, once for each table, that a conditional write takes a row for absent which other nodes may
+// keep.
+func warnIfOutsideScope(f *Fold, t *table, key string) {
+	if f.o.Scope.Contains(key) || t.warnedOfScope.Load() {
+		return
+	}
+	if hasEvicted := f.Cursor().SeenEvicting && hasKeptRows(f); !hasEvicted || t.warnedOfScope.Swap(true) {
+		return
+	}
+
+	f.sink.log.Warn("fold: a conditional write outside the scope treats a row as absent if the bucket has evicted it",
+		"table", t.Name, "key", key, "scope", f.o.Scope.String(),
+		"hint", "write the row through a node that has it in its scope")
+}
+
+// warnOfScopedWrites calls warnIfOutsideScope for the conditional operations.
+func (k *keptWrite) warnOfScopedWrites() {
+	if k.f.o.Scope.IsAll() {
+		return
+	}
+	for i := range k.ops {
+		op := &k.ops[i]
+		isConditional := op.Kind == kv.BatchCreate || op.Kind == kv.BatchUpdate || !op.At.IsUnknown()
+		if t := k.tableOf(op.Key); t != nil && isConditional {
+			warnIfOutsideScope(k.f, t, op.Key)
+		}
+	}
+}
+
+// warnOfWidePrune logs, once for each table, that a plan prunes rows which the writer's fold does not have.
+func (w *writer) warnOfWidePrune(prefix string) {
+	f, v := w.fold(), w.views[w.desc]
+	if f == nil || v == nil || f.o.Scope.Contains(prefix) || v.t.warnedOfPrune.Swap(true) {
+		return
+	}
+
+	f.sink.log.Warn("fold: a plan prunes beyond the scope, so it deletes rows that this node does not see",
+		"table", v.t.Name, "prune", prefix, "scope", f.o.Scope.String(),
+		"hint", "if the plan's rows come from this node's tables, prune only a prefix within the scope")
+}

@@ -1,6 +1,8 @@
 package fold
 
 import (
+	"errors"
+
 	"github.com/typedfold/fold/internal/fold/badrow"
 	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/runtime/kv"
@@ -8,6 +10,9 @@ import (
 
 // A bucket with history delivers a bad value also after it was corrected. A table with ON_REJECT_HALT would then stop
 // at it in every run. So only a value that the bucket has not replaced stops a fold.
+
+// errHaltUndecided fails an attempt at a flush. The next attempt asks again.
+var errHaltUndecided = errors.New("a value is rejected, and the bucket has not yet said whether it was replaced")
 
 // checkHalt returns a *HaltError for the first rejection that stops the fold.
 func (k *tableSink) checkHalt(batches []*follower.Batch) error {
@@ -22,21 +27,21 @@ func (k *tableSink) checkHalt(batches []*follower.Batch) error {
 		}
 	}
 
-	for i, replaced := range k.areReplaced(batches, updates) {
-		if !replaced {
-			return &HaltError{Rejection: rejections[i]}
-		}
-		rejections[i].Err = errReplaced
+	current, err := k.firstCurrent(batches, updates)
+	if current >= 0 {
+		return &HaltError{Rejection: rejections[current]}
 	}
-	return nil
+	return err
 }
 
-// areReplaced reports for some puts of the batches whether a bucket with history has a later value or delete of the
-// key.
-func (k *tableSink) areReplaced(batches []*follower.Batch, puts []*kv.Update) []bool {
-	replaced := make([]bool, len(puts))
-	if len(puts) == 0 || !k.attempt.log.HasHistory() {
-		return replaced
+// firstCurrent returns the position of the first of some puts of the batches that still is its key's value, or -1 if
+// the bucket has replaced all of them.
+func (k *tableSink) firstCurrent(batches []*follower.Batch, puts []*kv.Update) (int, error) {
+	if len(puts) == 0 {
+		return -1, nil
+	}
+	if !k.attempt.log.HasHistory() {
+		return 0, nil
 	}
 
 	latest := map[string]uint64{}
@@ -48,18 +53,29 @@ func (k *tableSink) areReplaced(batches []*follower.Batch, puts []*kv.Update) []
 		}
 	}
 
-	var open []int
+	var positions []int
 	var events []badrow.Event
 	for i, u := range puts {
-		if replaced[i] = latest[u.Key] > u.Version.Seq(); !replaced[i] {
-			open = append(open, i)
-			put := badrow.Event{Key: u.Key, Revision: u.Version.Seq(), UnixNano: u.UnixNano, Put: true}
+		put := badrow.Event{Key: u.Key, Revision: u.Version.Seq(), UnixNano: u.UnixNano, Put: true}
+		if latest[u.Key] <= put.Revision && !k.replacedPuts[put] {
+			positions = append(positions, i)
 			events = append(events, put)
 		}
 	}
 
-	for j, isReplaced := range k.attempt.log.Replaced(events) {
-		replaced[open[j]] = isReplaced
+	var err error
+	replaced, known := k.attempt.log.Ask(events)
+	for i, put := range events {
+		switch {
+		case replaced[i] && k.replacedPuts == nil:
+			k.replacedPuts = map[badrow.Event]bool{put: true}
+		case replaced[i]:
+			k.replacedPuts[put] = true
+		case known[i]:
+			return positions[i], nil
+		default:
+			err = errHaltUndecided
+		}
 	}
-	return replaced
+	return -1, err
 }

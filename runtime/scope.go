@@ -2,6 +2,7 @@ package fold
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -110,17 +111,20 @@ func namesScope(name string, prefixes []string) bool {
 		token := prefix[strings.LastIndexByte(prefix, '.')+1:]
 		value, err := keyenc.ParseESC(token)
 		isDecoded := err == nil && value != ""
-		return strings.Contains(name, token) || (isDecoded && strings.Contains(name, value))
+		return hasWord(name, token) || (isDecoded && hasWord(name, value))
 	})
 }
 
-// warnOfScopedElection logs, once for each election, that its leader sees only a part of a table. name is "" for Lead.
+// hasWord reports whether text has word, with no letter or digit beside it.
+func hasWord(text, word string) bool {
+	return regexp.MustCompile(`(^|[^\pL\pN])` + regexp.QuoteMeta(strings.ToValidUTF8(word, "")) + `($|[^\pL\pN])`).
+		MatchString(text)
+}
+
+// warnOfScopedElection logs, once, that an election's leader sees only a part of a table. name is "" for Lead.
 func (f *Fold) warnOfScopedElection(name string) {
 	partial := f.partialPrefixes()
-	if len(partial) == 0 || namesScope(name, partial) {
-		return
-	}
-	if _, warned := f.warnedElections.LoadOrStore(name, true); warned {
+	if len(partial) == 0 || namesScope(name, partial) || f.warnedOfElection.Swap(true) {
 		return
 	}
 

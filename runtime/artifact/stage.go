@@ -104,7 +104,7 @@ func checkDest(dest string) error {
 	defer d.Close()
 	names, err := d.Readdirnames(1)
 	switch {
-	case len(names) > 0 && names[0] == "lost+found": // no rename can replace a mount point
+	case isVolumeRoot(dest): // no rename can replace a mount point
 		return fmt.Errorf("%s is not empty: it is the root of a volume, so name a directory inside it", dest)
 	case len(names) > 0:
 		return fmt.Errorf("%s is not empty: it holds %q", dest, names[0])
@@ -314,4 +314,9 @@ func (s *stage) writeManifest(dir string, m *Manifest) error {
 		err = s.syncFile(f)
 	}
 	return errors.Join(err, f.Close())
+}
+
+func isVolumeRoot(dir string) bool {
+	_, err := os.Lstat(filepath.Join(dir, "lost+found"))
+	return err == nil
 }

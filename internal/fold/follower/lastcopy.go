@@ -1,6 +1,7 @@
 package follower
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -24,18 +25,27 @@ func Own(o *Owner, f *Follower) { o.f = f }
 // Of returns the follower of a fold.
 func Of(fold interface{ ownFollower() *Follower }) *Follower { return fold.ownFollower() }
 
-// FleetSize returns the number of the log's readers when the fold last followed it.
-func (f *Follower) FleetSize() int { return f.log.latest.Load().info.Consumers }
-
 // storePart is a part of a store that somebody may have written back without the others.
 type storePart struct {
 	prefix    string // of the fold's scope
 	inChecked bool
 }
 
-// MissingRow returns the key of a lasting row that is in a part of the store of which the log has no lasting row, or
-// "". Each prefix of the scope is a part, and the scope checked, which the operator has looked at, divides it. listed
-// counts the keys that it has read from the log.
+// partRows counts the lasting rows of a storePart, and those whose keys the log has too.
+type partRows struct {
+	example      string
+	rows, listed int
+}
+
+// isWrittenBack reports whether the log has enough of a part's rows. The operator has seen what the checked part loses.
+// Of any other, a writer may have overwritten a few rows.
+func (p storePart) isWrittenBack(n partRows) bool {
+	return n.listed > 0 && (p.inChecked || 2*n.listed >= n.rows)
+}
+
+// MissingRow returns the key of a lasting row that is in a part of the store which nobody has written back, or "". Each
+// prefix of the scope is a part, and the scope checked, which the operator has looked at, divides it. listed counts the
+// keys that it has read from the log.
 func (f *Follower) MissingRow(ctx context.Context, checked kv.Scope) (key string, listed uint64, _ error) {
 	prefixes := f.cfg.Scope.List()
 	partOf := func(key string) storePart {
@@ -46,15 +56,13 @@ func (f *Follower) MissingRow(ctx context.Context, checked kv.Scope) (key string
 		return part
 	}
 
-	missing := map[storePart]string{}
+	missing := map[storePart]partRows{}
 	err := store.EachRow(ctx, f.cfg.Store, kv.AllKeys(), func(key string, r store.Record) (bool, error) {
-		part := partOf(key)
-		if missing[part] != "" {
-			return true, nil
-		}
 		lasting, err := f.holdsLastingRow(key, r)
 		if lasting {
-			missing[part] = key
+			part := partOf(key)
+			n := missing[part]
+			missing[part] = partRows{example: cmp.Or(n.example, key), rows: n.rows + 1}
 		}
 		return true, err
 	})
@@ -69,7 +77,8 @@ func (f *Follower) MissingRow(ctx context.Context, checked kv.Scope) (key string
 		listed++
 
 		part := partOf(last.Key)
-		if last.Op != kv.OpPut || missing[part] == "" {
+		n, isMissing := missing[part]
+		if last.Op != kv.OpPut || !isMissing {
 			continue
 		}
 		held, err := f.holdsLastingKey(last.Key)
@@ -77,6 +86,10 @@ func (f *Follower) MissingRow(ctx context.Context, checked kv.Scope) (key string
 			return "", listed, err
 		}
 		if held {
+			n.listed++
+			missing[part] = n
+		}
+		if part.isWrittenBack(n) {
 			delete(missing, part)
 		}
 		if len(missing) == 0 {
@@ -84,9 +97,9 @@ func (f *Follower) MissingRow(ctx context.Context, checked kv.Scope) (key string
 		}
 	}
 
-	for _, example := range missing {
-		if key == "" || example < key {
-			key = example
+	for _, n := range missing {
+		if key == "" || n.example < key {
+			key = n.example
 		}
 	}
 	return key, listed, nil

@@ -74,15 +74,23 @@ func (f *Follower) attemptAt(flush machine.Flush) attempt {
 
 // Replaced implements badrow.Attempt.AskLog. A log that does not answer is asked again at a later attempt.
 func (a Asker) Replaced(events []badrow.Event) []bool {
-	f, replaced := a.f, make([]bool, len(events))
+	replaced, _ := a.Ask(events)
+	return replaced
+}
+
+// Ask is like Replaced, and also reports for each event whether the log has answered.
+func (a Asker) Ask(events []badrow.Event) (replaced, known []bool) {
+	f := a.f
+	replaced = make([]bool, len(events))
+	known = make([]bool, len(events))
 	if len(events) == 0 || time.Until(f.askPace.read) > readBurst {
-		return replaced
+		return replaced, known
 	}
 	ctx, cancel := f.beginRead()
 	info, err := f.cfg.Reader.Info(ctx)
 	cancel()
 	if err != nil {
-		return replaced
+		return replaced, known
 	}
 	at, injected := f.flush.attempt, slices.ContainsFunc(f.flush.batches, (*Batch).Injected)
 	// The rows of a repair may be those of the new log already.
@@ -104,12 +112,13 @@ func (a Asker) Replaced(events []badrow.Event) []bool {
 		case answered && !logChanged && info.Last >= e.Revision:
 			seen.Absences = f.noteAbsence(e.Revision)
 		}
+		known[i] = answered
 		replaced[i] = badrow.Replaced(e, seen)
 		if replaced[i] && !logChanged {
 			f.flush.replacedAt = max(f.flush.replacedAt, seen.Last.Revision)
 		}
 	}
-	return replaced
+	return replaced, known
 }
 
 // noteAbsence records that the log lacks a revision, and returns at how many attempts that was so.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/fold/follower"
+	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/sys/shell"
 	runtime "github.com/typedfold/fold/runtime"
@@ -16,10 +17,10 @@ import (
 // lastCopyGuard keeps a node from obeying a permit while nobody has written its rows back. It lists the bucket only
 // after a write, and at a rate that does not grow with the fleet.
 type lastCopyGuard struct {
-	refusal *lastCopyError // nil unless the last listing gave one
-	permit  Permit
-	last    uint64 // the log's last revision at that listing
-	next    time.Time
+	err    error // of the last listing
+	permit Permit
+	last   uint64 // the log's last revision at that listing, or 0 if it has failed
+	next   time.Time
 }
 
 // check returns a *lastCopyError if the node must not obey p yet.
@@ -27,30 +28,25 @@ func (g *lastCopyGuard) check(ctx context.Context, c Config, f *runtime.Fold, p 
 	if p.Checked == "" {
 		return nil
 	}
-	isUnchanged := g.last == log.Last || time.Now().Before(g.next)
-	if g.refusal != nil && g.permit == p && isUnchanged {
-		return g.refusal
+	isUnchanged := g.last == log.Last && g.last > 0 || time.Now().Before(g.next)
+	if g.err != nil && g.permit == p && isUnchanged {
+		return g.err
 	}
 
 	checked, err := kv.ParseScope(p.Checked)
 	if err != nil {
 		return fmt.Errorf("read the permit's scope: %w", err)
 	}
-	following := follower.Of(f)
-	key, listed, err := following.MissingRow(ctx, checked)
-	if err != nil {
-		return fmt.Errorf("compare the store with the new bucket: %w", err)
-	}
-	if key == "" {
-		*g = lastCopyGuard{}
-		return nil
-	}
 
-	*g = lastCopyGuard{
-		refusal: &lastCopyError{dir: c.Dir, key: key}, permit: p, last: log.Last,
-		next: time.Now().Add(pace.Listings(following.FleetSize(), listed)),
+	key, listed, err := follower.Of(f).MissingRow(ctx, checked)
+	*g = lastCopyGuard{permit: p, next: time.Now().Add(pace.Listings(task.Of(f).Fleet.Nodes(), listed))}
+	if err != nil {
+		g.err = fmt.Errorf("compare the store with the new bucket: %w", err)
+	} else if key != "" {
+		g.err = &lastCopyError{dir: c.Dir, key: key}
+		g.last = log.Last
 	}
-	return g.refusal
+	return g.err
 }
 
 // lastCopyError means that the fleet's permit would remove rows that nobody has written back.

@@ -25,7 +25,7 @@ type Log struct {
 	// Creates is true if a node with a new store creates a missing bucket.
 	Creates bool
 	// Permitted, if not nil, reports whether a permit allows a store to adopt the log.
-	Permitted func(context.Context, kv.Cursor, kv.LogIdentity, kv.LogInfo) bool
+	Permitted func(_ context.Context, hasRows bool, _ kv.Cursor, _ kv.LogIdentity, _ kv.LogInfo) bool
 }
 
 // Refusal is the error for a store that may be the only copy of its rows.
@@ -50,7 +50,8 @@ func (l Log) check(ctx context.Context, o origin, known bool) (origin, error) {
 	seen.Exists = err == nil || changed
 	seen.Answered = seen.Exists || errors.Is(err, kv.ErrBucketNotFound)
 	if changed {
-		seen.Permitted = l.Repair.AdoptNewLog || l.Permitted != nil && l.Permitted(ctx, o.cursor(), o.identity(), info)
+		seen.Permitted = l.Repair.AdoptNewLog ||
+			l.Permitted != nil && l.Permitted(ctx, o.HasRows, o.cursor(), o.identity(), info)
 	}
 	if o.loaded() {
 		seen.Emptied = info.Messages <= info.Reserved && o.HasRows

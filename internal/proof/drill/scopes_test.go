@@ -41,6 +41,8 @@ func TestLostBucketWithSeveralScopes(t *testing.T) {
 
 	for _, tenant := range []string{"acme", "globex", "initech"} {
 		put(tenant, "old")
+		put(tenant, "older")
+		put(tenant, "busy")
 		dirs[tenant] = t.TempDir()
 		start(tenant)
 	}
@@ -51,7 +53,8 @@ func TestLostBucketWithSeveralScopes(t *testing.T) {
 	testkit.Must(l, l.js.DeleteKeyValue(l.ctx(), "edge"))
 	l.createBucket()
 	l.await("acme's node stops", 0, func() bool { return nodes["acme"].Err() != nil })
-	put("globex", "new") // a new row is not one that was written back
+	put("globex", "new") // neither a new row nor an overwritten one shows that the others were written back
+	put("globex", "busy")
 
 	step(0, dirs["acme"])
 	l.contains(step(1, dirs["acme"]), "has adopted", "nodes with other scopes need")

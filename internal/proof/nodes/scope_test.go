@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -16,6 +17,7 @@ import (
 	"github.com/typedfold/fold/foldtest"
 	"github.com/typedfold/fold/internal/testkit"
 	naturalv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1"
+	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/internal/testkit/nodetest"
 	"github.com/typedfold/fold/runtime/kv"
@@ -50,6 +52,7 @@ func TestElectionUnderAScopeIsReported(t *testing.T) {
 	}{
 		{tenant, "probe", 1},
 		{tenant, "probe/acme-corp", 0},
+		{"route.pro.", "probe", 1},
 		{tenant, "probe/" + tenant, 0},
 		{routesv1fold.RouteAll().String(), "probe", 0},
 		{"", "probe", 0},
@@ -164,6 +167,39 @@ func TestScopedNodeNoticesARewind(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestScopedNodeReconnectsBeforeItsCommit(t *testing.T) {
+	natstest.Virtual(t, func(t *testing.T) {
+		s := natstest.New(t)
+		writer := nodetest.Open(t, s, t.TempDir(), nodetest.Create)
+		put := func(host string) {
+			testkit.Value(writer.Tables.Site.Put(testkit.Context(t), &naturalv1.Site{Tenant: "acme", Host: host}))
+		}
+		put("first")
+
+		var isDown atomic.Bool
+		apply := func(context.Context, fold.Changes) error {
+			if isDown.Load() {
+				return errors.New("the database is down")
+			}
+			return nil
+		}
+		db := nodetest.Open(t, s, t.TempDir(), fold.Scope("site.acme."), fold.Follow(apply, naturalv1fold.SiteDesc))
+
+		isDown.Store(true)
+		put("second")
+		time.Sleep(time.Second)
+		s.Stop()
+		testkit.Must(t, s.Restart())
+		time.Sleep(time.Minute)
+
+		isDown.Store(false)
+		time.Sleep(time.Minute)
+		if err := db.Sync(testkit.Context(t)); err != nil {
+			t.Errorf("Sync returns %v, want nil", err)
+		}
+	})
 }
 
 func TestFailingWritesAreAProblem(t *testing.T) {

@@ -169,7 +169,7 @@ func (e *HaltError) Hint() string {
 	if e.Stored {
 		return "set on_reject to KEEP_OLD or DROP_ROW; or start with the earlier schema, write a valid value to the key, then change the schema"
 	}
-	return "set on_reject to KEEP_OLD or DROP_ROW; or, if the bucket's history is 1, write a valid value to the key and restart"
+	return "set on_reject to KEEP_OLD or DROP_ROW; or write a valid value to the key and restart"
 }
 
 // LaggedError ends a Watch whose reader fell behind. It matches ErrLagged.

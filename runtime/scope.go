@@ -35,6 +35,7 @@ func (f *Fold) warnOfUnmatchedScope() {
 		if escaped := escapedPrefix(tables, prefix); escaped != "" {
 			hint = fmt.Sprintf("keys are escaped, so write %q, or %s", escaped, hint)
 		}
+		hint += "; then start with an empty store"
 		f.sink.log.Warn("fold: no table has keys with this prefix of the scope, so it selects no row",
 			"prefix", prefix, "patterns", strings.Join(patterns, " "), "hint", hint)
 	}

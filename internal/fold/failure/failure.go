@@ -63,7 +63,7 @@ func messages(part string) (failed, recovered string) {
 	case Heartbeats:
 		return "fold: heartbeat failed; retrying", "fold: heartbeats no longer fail"
 	case Permit:
-		return "fold: the permit can't be read; retrying", "fold: reading the permit no longer fails"
+		return "fold: the permit can't be used; retrying", "fold: using the permit no longer fails"
 	case Export:
 		return "fold: export round failed", "fold: exports no longer fail"
 	case Mirror:

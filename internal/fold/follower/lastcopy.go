@@ -1,7 +1,7 @@
 package follower
 
 import (
-	"cmp"
+	"bytes"
 	"context"
 	"slices"
 	"strings"
@@ -25,95 +25,101 @@ func Own(o *Owner, f *Follower) { o.f = f }
 // Of returns the follower of a fold.
 func Of(fold interface{ ownFollower() *Follower }) *Follower { return fold.ownFollower() }
 
-// storePart is a part of a store that somebody may have written back without the others.
-type storePart struct {
-	prefix    string // of the fold's scope
-	inChecked bool
+// prefixRows counts a store's lasting rows under one prefix of its scope, by what a changed log has for them.
+type prefixRows struct {
+	example string
+	rows    int
+	// kept rows have their original message. The others were written again since, with the same value or another.
+	kept, repeated, changed int
 }
 
-// partRows counts the lasting rows of a storePart, and those whose keys the log has too.
-type partRows struct {
-	example      string
-	rows, listed int
+// isWrittenBack reports whether the log lacks none of the rows, or somebody has evidently written them back. The rows
+// that it still lacks are then those that were deleted while this node was away.
+func (n prefixRows) isWrittenBack() bool {
+	written := n.repeated + n.changed
+	lost := n.rows - n.kept - written
+	return lost <= 0 || (n.repeated > 0 && written >= lost)
 }
 
-// isWrittenBack reports whether the log has enough of a part's rows. The operator has seen what the checked part loses.
-// Of any other, a writer may have overwritten a few rows.
-func (p storePart) isWrittenBack(n partRows) bool {
-	return n.listed > 0 && (p.inChecked || 2*n.listed >= n.rows)
-}
-
-// MissingRow returns the key of a lasting row that is in a part of the store which nobody has written back, or "". Each
-// prefix of the scope is a part, and the scope checked, which the operator has looked at, divides it. listed counts the
-// keys that it has read from the log.
+// MissingRow returns the key of a lasting row under a prefix of the scope that nobody has written back, or "". It
+// leaves out the scope checked, which the operator has compared. listed counts the keys that it has read from the log.
 func (f *Follower) MissingRow(ctx context.Context, checked kv.Scope) (key string, listed uint64, _ error) {
 	prefixes := f.cfg.Scope.List()
-	partOf := func(key string) storePart {
-		part := storePart{inChecked: checked.Contains(key)}
-		if i := slices.IndexFunc(prefixes, func(p string) bool { return strings.HasPrefix(key, p) }); i >= 0 {
-			part.prefix = prefixes[i]
-		}
-		return part
+	prefixOf := func(key string) int {
+		return slices.IndexFunc(prefixes, func(p string) bool { return strings.HasPrefix(key, p) })
 	}
 
-	missing := map[storePart]partRows{}
+	counts := map[int]*prefixRows{}
 	err := store.EachRow(ctx, f.cfg.Store, kv.AllKeys(), func(key string, r store.Record) (bool, error) {
+		if checked.Contains(key) {
+			return true, nil
+		}
 		lasting, err := f.holdsLastingRow(key, r)
 		if lasting {
-			part := partOf(key)
-			n := missing[part]
-			missing[part] = partRows{example: cmp.Or(n.example, key), rows: n.rows + 1}
+			i := prefixOf(key)
+			if counts[i] == nil {
+				counts[i] = &prefixRows{example: key}
+			}
+			counts[i].rows++
 		}
 		return true, err
 	})
-	if err != nil || len(missing) == 0 {
+	if err != nil || len(counts) == 0 {
 		return "", 0, err
 	}
 
-	for last, err := range f.cfg.Reader.LastVersions(ctx, f.cfg.Scope) {
+	log, canList := f.cfg.Watcher.(kv.Reader)
+	if !canList {
+		return "", 0, kv.ErrUnsupported
+	}
+	for e, err := range log.Scan(ctx, f.cfg.Scope) {
 		if err != nil {
 			return "", listed, err
 		}
 		listed++
 
-		part := partOf(last.Key)
-		n, isMissing := missing[part]
-		if last.Op != kv.OpPut || !isMissing {
-			continue
-		}
-		held, err := f.holdsLastingKey(last.Key)
-		if err != nil {
-			return "", listed, err
-		}
-		if held {
-			n.listed++
-			missing[part] = n
-		}
-		if part.isWrittenBack(n) {
-			delete(missing, part)
-		}
-		if len(missing) == 0 {
-			return "", listed, nil
+		if n := counts[prefixOf(e.Key)]; n != nil && !checked.Contains(e.Key) {
+			if err := f.countMessage(n, &e.Update); err != nil {
+				return "", listed, err
+			}
 		}
 	}
 
-	for _, n := range missing {
-		if key == "" || n.example < key {
+	for _, n := range counts {
+		if !n.isWrittenBack() && (key == "" || n.example < key) {
 			key = n.example
 		}
 	}
 	return key, listed, nil
 }
 
-// holdsLastingKey reports whether the store has a lasting row at a key.
-func (f *Follower) holdsLastingKey(key string) (bool, error) {
-	raw, err := layout.Newest(f.cfg.Store, key)
+// countMessage adds a key's last message to n, if the store has a lasting row at that key.
+func (f *Follower) countMessage(n *prefixRows, u *kv.Update) error {
+	raw, err := layout.Newest(f.cfg.Store, u.Key)
 	if raw == nil {
-		return false, err
+		return err
 	}
 	r, err := store.ParseRecord(raw)
 	if err != nil {
-		return false, err
+		return err
 	}
-	return f.holdsLastingRow(key, r)
+	if lasting, err := f.holdsLastingRow(u.Key, r); !lasting {
+		return err
+	}
+
+	var lastReceived int64
+	for _, s := range f.log.getIdentity().Samples {
+		lastReceived = max(lastReceived, s.UnixNano)
+	}
+
+	isSame := u.Op == kv.OpPut && bytes.Equal(u.Value, r.Value)
+	switch isLater := u.UnixNano > lastReceived; {
+	case isSame && isLater:
+		n.repeated++
+	case isSame:
+		n.kept++
+	case isLater:
+		n.changed++
+	}
+	return nil
 }

@@ -82,12 +82,17 @@ func (st *Stream) Read(
 	}
 }
 
+// UnseenMayBeLarge reports whether ReadUnseen needs a consumer.
+func (st *Stream) UnseenMayBeLarge(info *jetstream.StreamInfo) bool {
+	isLimited := info.Config.MaxMsgSize > 0 && st.IsSmall(uint64(info.Config.MaxMsgSize))
+	return !isLimited && !st.IsSmall(info.State.Bytes) && !jsapi.Local(st.API.Conn, info)
+}
+
 // ReadUnseen is Read for a message whose size no watch has seen, so that it may be large. info is recent.
 func (st *Stream) ReadUnseen(
 	ctx context.Context, req jsclient.MsgGetRequest, info *jetstream.StreamInfo,
 ) (msg jsclient.StoredMsg, found bool, err error) {
-	isLimited := info.Config.MaxMsgSize > 0 && st.IsSmall(uint64(info.Config.MaxMsgSize))
-	if isLimited || st.IsSmall(info.State.Bytes) || jsapi.Local(st.API.Conn, info) {
+	if !st.UnseenMayBeLarge(info) {
 		return st.API.Message(ctx, st.Name, req)
 	}
 

@@ -23,6 +23,8 @@ import (
 const (
 	// maxScopeReads bounds the reads for one filter that is wider than the scope.
 	maxScopeReads = 8
+	// maxScopeConsumers bounds the filters of a check that needs a consumer for each. A whole fleet makes it at once.
+	maxScopeConsumers = 8
 	// concurrentScopeReads bounds the filters that are read at once.
 	concurrentScopeReads = 8
 )
@@ -38,6 +40,10 @@ func (src *Source) passedOwnMessage(ctx context.Context, req kv.OpenRequest, log
 	}
 
 	filters, _ := req.Scope.Filters()
+	if len(filters) > maxScopeConsumers && src.stream.UnseenMayBeLarge(log) {
+		return false, nil
+	}
+
 	found := make([]bool, len(filters))
 	reads, ctx := errgroup.WithContext(ctx)
 	reads.SetLimit(concurrentScopeReads)

@@ -63,5 +63,6 @@ func (e *lastCopyError) Hint() string {
 		dir = e.dir
 	}
 	return fmt.Sprintf("to keep the rows, run `fold restore-bucket %[1]s --keep-later`, "+
-		"after which the node continues; to remove them, run `fold adopt-log %[1]s --force`", shell.Words(dir))
+		"after which the node continues; if a newer node of its scope was written back, or to remove them, "+
+		"run `fold adopt-log %[1]s --force`", shell.Words(dir))
 }

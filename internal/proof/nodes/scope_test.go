@@ -170,36 +170,37 @@ func TestScopedNodeNoticesARewind(t *testing.T) {
 }
 
 func TestScopedNodeReconnectsBeforeItsCommit(t *testing.T) {
-	natstest.Virtual(t, func(t *testing.T) {
-		s := natstest.New(t)
-		writer := nodetest.Open(t, s, t.TempDir(), nodetest.Create)
-		put := func(host string) {
-			testkit.Value(writer.Tables.Site.Put(testkit.Context(t), &naturalv1.Site{Tenant: "acme", Host: host}))
-		}
-		put("first")
-
-		var isDown atomic.Bool
-		apply := func(context.Context, fold.Changes) error {
-			if isDown.Load() {
-				return errors.New("the database is down")
-			}
+	t.Parallel()
+	s := natstest.New(t)
+	var isDown, hasFailed atomic.Bool
+	apply := func(context.Context, fold.Changes) error {
+		if !isDown.Load() {
 			return nil
 		}
-		db := nodetest.Open(t, s, t.TempDir(), fold.Scope("site.acme."), fold.Follow(apply, naturalv1fold.SiteDesc))
+		hasFailed.Store(true)
+		return errors.New("the database is down")
+	}
 
-		isDown.Store(true)
-		put("second")
-		time.Sleep(time.Second)
-		s.Stop()
-		testkit.Must(t, s.Restart())
-		time.Sleep(time.Minute)
+	writer := nodetest.Open(t, s, t.TempDir(), nodetest.Create)
+	put := func(host string) {
+		testkit.Value(writer.Tables.Site.Put(testkit.Context(t), &naturalv1.Site{Tenant: "acme", Host: host}))
+	}
+	put("first")
+	db := nodetest.Open(t, s, t.TempDir(), fold.Scope("site.acme."), fold.Follow(apply, naturalv1fold.SiteDesc))
 
-		isDown.Store(false)
-		time.Sleep(time.Minute)
-		if err := db.Sync(testkit.Context(t)); err != nil {
-			t.Errorf("Sync returns %v, want nil", err)
-		}
-	})
+	isDown.Store(true)
+	put("second")
+	testkit.Eventually(t, "a failed call", hasFailed.Load)
+
+	s.Stop()
+	testkit.Eventually(t, "the end of the watch", func() bool { return !db.Status().WatchUp })
+	testkit.Must(t, s.Restart())
+	testkit.Eventually(t, "the next watch", func() bool { return db.Status().WatchUp || db.Err() != nil })
+	isDown.Store(false)
+
+	if err := db.Sync(testkit.Context(t)); err != nil {
+		t.Errorf("Sync returns %v, want nil", err)
+	}
 }
 
 func TestFailingWritesAreAProblem(t *testing.T) {

@@ -2,9 +2,9 @@ package fold
 
 import (
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
+	"unicode"
 
 	"github.com/typedfold/fold/runtime/keyenc"
 	"github.com/typedfold/fold/runtime/kv"
@@ -118,8 +118,11 @@ func namesScope(name string, prefixes []string) bool {
 
 // hasWord reports whether text has word, with no letter or digit beside it.
 func hasWord(text, word string) bool {
-	return regexp.MustCompile(`(^|[^\pL\pN])` + regexp.QuoteMeta(strings.ToValidUTF8(word, "")) + `($|[^\pL\pN])`).
-		MatchString(text)
+	spaced := func(s string) string {
+		words := strings.FieldsFunc(s, func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) })
+		return " " + strings.Join(words, " ") + " "
+	}
+	return strings.Contains(spaced(text), spaced(word))
 }
 
 // warnOfScopedElection logs, once, that an election's leader sees only a part of a table. name is "" for Lead.

@@ -1,22 +1,29 @@
 package follower
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/runtime/kv"
+)
 
 func TestRowsAreWrittenBack(t *testing.T) {
+	tenant := testkit.Value(kv.Prefixes("route.acme."))
 	for name, c := range map[string]struct {
-		rows prefixRows
-		want bool
+		rows          fateCounts
+		want, wantAll bool
 	}{
-		"an empty bucket":               {prefixRows{rows: 12}, false},
-		"an earlier backup":             {prefixRows{rows: 12, kept: 11}, false},
-		"a backup with all rows":        {prefixRows{rows: 12, kept: 12}, true},
-		"busy writers":                  {prefixRows{rows: 12, changed: 11}, false},
-		"a writer that repeats one row": {prefixRows{rows: 12, repeated: 1}, false},
-		"written back":                  {prefixRows{rows: 12, kept: 2, repeated: 8, changed: 2}, true},
-		"written back by a newer node":  {prefixRows{rows: 12, repeated: 7, changed: 2}, true},
+		"an empty bucket":               {fateCounts{rowLost: 12}, false, false},
+		"an earlier backup":             {fateCounts{rowLost: 1, rowKept: 11}, false, false},
+		"a backup with all rows":        {fateCounts{rowKept: 12}, true, true},
+		"busy writers":                  {fateCounts{rowLost: 1, rowChanged: 11}, false, false},
+		"a writer that repeats one row": {fateCounts{rowLost: 1, rowRepeated: 1, rowChanged: 5}, false, false},
+		"written back":                  {fateCounts{rowKept: 2, rowRepeated: 8, rowChanged: 2}, true, true},
+		"written back by a newer node":  {fateCounts{rowLost: 3, rowRepeated: 7, rowChanged: 2}, true, false},
 	} {
-		if got := c.rows.isWrittenBack(); got != c.want {
-			t.Errorf("%s: got %t, want %t", name, got, c.want)
+		got, gotAll := c.rows.areWrittenBack(tenant), c.rows.areWrittenBack(kv.AllKeys())
+		if got != c.want || gotAll != c.wantAll {
+			t.Errorf("%s: got %t under a scope and %t without, want %t and %t", name, got, gotAll, c.want, c.wantAll)
 		}
 	}
 }

@@ -78,7 +78,7 @@ func (a Asker) Replaced(events []badrow.Event) []bool {
 	return replaced
 }
 
-// Ask is like Replaced, and also reports for each event whether the log has answered.
+// Ask is like Replaced, and also reports for each event whether that answer is final.
 func (a Asker) Ask(events []badrow.Event) (replaced, known []bool) {
 	f := a.f
 	replaced = make([]bool, len(events))
@@ -112,7 +112,9 @@ func (a Asker) Ask(events []badrow.Event) (replaced, known []bool) {
 		case answered && !logChanged && info.Last >= e.Revision:
 			seen.Absences = f.noteAbsence(e.Revision)
 		}
-		known[i] = answered
+		awaitsCorrection := seen.Growing && seen.Last.Revision > seen.Cursor
+		awaitsSecondAbsence := seen.AbsenceRemoves && seen.Absences == 1
+		known[i] = answered && !awaitsCorrection && !awaitsSecondAbsence
 		replaced[i] = badrow.Replaced(e, seen)
 		if replaced[i] && !logChanged {
 			f.flush.replacedAt = max(f.flush.replacedAt, seen.Last.Revision)

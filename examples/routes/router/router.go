@@ -161,6 +161,12 @@ func (r *Router) forward(w http.ResponseWriter, req *http.Request, origin *url.U
 				p.Out.Body = p.In.Body
 			}
 		},
+		ModifyResponse: func(resp *http.Response) error {
+			if resp.Header["Content-Type"] == nil {
+				w.Header()["Content-Type"] = nil // or the server would guess one
+			}
+			return nil
+		},
 		ErrorHandler: func(w http.ResponseWriter, req *http.Request, err error) {
 			if req.Context().Err() == nil {
 				r.log.Warn("router: origin failed", "host", req.Host, "err", err)

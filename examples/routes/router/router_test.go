@@ -135,6 +135,32 @@ func origin(t *testing.T, name string) *httptest.Server {
 	return s
 }
 
+func TestAResponseWithoutATypeGetsNone(t *testing.T) {
+	untyped := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header()["Content-Type"] = nil
+		_, _ = io.WriteString(w, "<html>")
+	}))
+	defer untyped.Close()
+
+	e := newEdge(t)
+	e.put(&routesv1.Route{Tenant: "acme", Domain: "h", Origin: untyped.URL, Enabled: true})
+	front := httptest.NewServer(e.router)
+	defer front.Close()
+
+	req := httptest.NewRequestWithContext(e.ctx, http.MethodGet, front.URL, nil)
+	req.RequestURI = ""
+	req.Host = "h"
+	resp, err := front.Client().Do(req)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+
+	if got := resp.Header.Get("Content-Type"); got != "" || resp.StatusCode != http.StatusOK {
+		t.Errorf("got %s with the type %q, want 200 and no type", resp.Status, got)
+	}
+}
+
 func TestRoutesRequests(t *testing.T) {
 	e := newEdge(t)
 	red, blue := origin(t, "red"), origin(t, "blue")

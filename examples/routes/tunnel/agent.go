@@ -66,9 +66,7 @@ func (a agent) dial(ctx context.Context) (*yamux.Session, error) {
 	req.Header.Set("Connection", "Upgrade")
 	req.Header.Set("Upgrade", protocol)
 
-	transport := &http.Transport{DisableKeepAlives: true, Protocols: new(http.Protocols)}
-	transport.Protocols.SetHTTP1(true) // HTTP/2 has no upgrades
-	resp, err := transport.RoundTrip(req)
+	resp, err := routerTransport(req).RoundTrip(req)
 	if err != nil {
 		return nil, err
 	}
@@ -79,6 +77,18 @@ func (a agent) dial(ctx context.Context) (*yamux.Session, error) {
 		return nil, fmt.Errorf("the router answers %s: %s", resp.Status, bytes.TrimSpace(reason))
 	}
 	return newSession(conn, yamux.Server)
+}
+
+// routerTransport returns the transport for the request that opens a tunnel.
+func routerTransport(req *http.Request) *http.Transport {
+	transport := &http.Transport{DisableKeepAlives: true, Protocols: new(http.Protocols)}
+	transport.Protocols.SetHTTP1(true) // HTTP/2 has no upgrades
+
+	// Without TLS, a proxy would read the token, and go by the Host header instead of the router's address.
+	if req.URL.Scheme == "https" {
+		transport.Proxy = http.ProxyFromEnvironment
+	}
+	return transport
 }
 
 // serve forwards the router's requests to the service. It returns why the tunnel has ended.

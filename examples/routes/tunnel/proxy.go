@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"log"
@@ -8,6 +9,8 @@ import (
 	"net"
 	"net/http"
 	"net/http/httputil"
+	"net/url"
+	"regexp"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -69,7 +72,8 @@ func (p *proxy) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 		Rewrite: func(r *httputil.ProxyRequest) {
 			r.Out.URL.Scheme, r.Out.URL.Host = "http", "agent" // the Host header stays as it was
 			r.Out.URL.RawQuery = r.In.URL.RawQuery             // with the parameters that Go can't parse
-			r.Out.Header.Del("Expect")                         // this server sends the 100 Continue
+			r.Out.URL.RawPath = sentPath(r.In.URL)
+			r.Out.Header.Del("Expect") // this server sends the 100 Continue
 			p.setHeaders(r)
 			if r.Out.Body != nil {
 				body.ReadCloser = r.Out.Body
@@ -84,6 +88,9 @@ func (p *proxy) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 		ModifyResponse: func(resp *http.Response) error {
 			if resp.StatusCode == http.StatusBadGateway {
 				logFailure(req, "the next hop answers 502")
+			}
+			if resp.Header["Content-Type"] == nil {
+				w.Header()["Content-Type"] = nil // or the server would guess one
 			}
 			closeIfUnread()
 			return nil
@@ -109,6 +116,14 @@ func (p *proxy) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	}()
 	reverse.ServeHTTP(w, req)
 	complete = true
+}
+
+// notInURL matches a character that the path of a URL can't have.
+var notInURL = regexp.MustCompile(`[^-\w.~!$&'()*+,;=:@\[\]%/]`)
+
+// sentPath returns the path with the client's escapes, which Go drops if the path has a character such as "|".
+func sentPath(u *url.URL) string {
+	return notInURL.ReplaceAllStringFunc(cmp.Or(u.RawPath, u.EscapedPath()), url.PathEscape)
 }
 
 // logFailure logs a failed request, unless its visitor has left.

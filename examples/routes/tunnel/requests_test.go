@@ -56,10 +56,36 @@ func TestTheServiceGetsTheQueryAsItWasSent(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	s.connect(t, "old", func(w http.ResponseWriter, req *http.Request) { fmt.Fprint(w, req.RequestURI) })
-	for _, uri := range []string{"/?b=1;a=2&c=3", "/?z=100%&a=%zz", "/a;b?"} {
+	for _, uri := range []string{"/?b=1;a=2&c=3", "/?z=100%&a=%zz", "/a;b?", "/a%2Fb"} {
 		if got := answer(send(t, http.MethodGet, s.url+uri, shop, nil)); got != "200 "+uri {
 			t.Errorf("%s gets %q", uri, got)
 		}
+	}
+}
+
+func TestAnEscapedSlashStaysBesideOtherCharacters(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.connect(t, "old", func(w http.ResponseWriter, req *http.Request) { fmt.Fprint(w, req.RequestURI) })
+
+	conn := dialRouter(t, s)
+	fmt.Fprintf(conn, "GET /a%%2Fb|c HTTP/1.1\r\nHost: %s\r\n\r\n", shop)
+	if got, want := answer(http.ReadResponse(bufio.NewReader(conn), nil)), "200 /a%2Fb%7Cc"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestAResponseWithoutATypeGetsNone(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.connect(t, "old", func(w http.ResponseWriter, _ *http.Request) {
+		w.Header()["Content-Type"] = nil
+		fmt.Fprint(w, "<html>")
+	})
+
+	resp, err := send(t, http.MethodGet, s.url, shop, nil)
+	if got := answer(resp, err); got != "200 <html>" || resp.Header["Content-Type"] != nil {
+		t.Errorf("got %q with the headers %v, want no Content-Type", got, resp.Header)
 	}
 }
 

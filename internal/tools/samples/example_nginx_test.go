@@ -37,7 +37,7 @@ func renderRoutes(ctx context.Context, db *fold.DB[lbv1fold.EdgeTables], proxy *
 				fmt.Fprintf(&routes, "%q %q;\n", `\`+route.Key.Host, backend.GetUrl())
 			}
 		}
-		return proxy.load(ctx, "map $host $backend {\n"+routes.String()+"}\n")
+		return proxy.load(ctx, "map $host $backend {\nhostnames;\n"+routes.String()+"}\n")
 	}, lbv1fold.RouteDesc, lbv1fold.BackendDesc)
 }
 

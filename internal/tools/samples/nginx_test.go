@@ -34,6 +34,7 @@ http {
 	access_log off;
 	client_body_temp_path DIR/tmp; proxy_temp_path DIR/tmp; fastcgi_temp_path DIR/tmp;
 	uwsgi_temp_path DIR/tmp; scgi_temp_path DIR/tmp;
+	map_hash_bucket_size 512;
 	include DIR/routes.conf;
 	server {
 		listen ADDRESS;
@@ -147,7 +148,8 @@ func TestNginxFollowsABusyTable(t *testing.T) {
 	defer func() { _ = testkit.Receive(t, "the end of Render", done) }()
 	defer cancel()
 
-	hosts := []string{"shop.example", "include", "default"}
+	longest := strings.Repeat(strings.Repeat("a", 61)+".", 4) + "12345"
+	hosts := []string{"shop.example", "include", "default", "hostnames", longest, "*.wild.example"}
 	for _, host := range hosts {
 		testkit.Value(db.Tables.Route.Put(ctx, &lbv1.Route{Host: host, Backend: "web"}))
 	}
@@ -155,6 +157,7 @@ func TestNginxFollowsABusyTable(t *testing.T) {
 		testkit.Value(db.Tables.Backend.Put(ctx, &lbv1.Backend{Name: "web", Url: fmt.Sprint("web-", i)}))
 	}
 	for _, host := range hosts {
+		host = strings.Replace(host, "*", "any", 1)
 		testkit.Eventually(t, "the last backend for "+host, func() bool { return n.backendOf(t, host) == "web-99" })
 	}
 	if got := n.backendOf(t, "other"); got == "web-99" {

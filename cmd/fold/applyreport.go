@@ -148,19 +148,34 @@ func (c *applyChange) print(w io.Writer) {
 		}
 	}
 	separator := "   "
-	if len(c.Fields) > 1 {
+	if len(c.Fields) > 1 || len(c.Fields) == 1 && c.Fields[0].Elements != nil {
 		separator = "\n    "
 	}
 	for _, field := range c.Fields {
-		fmt.Fprintf(w, "%s%s: %s -> %s", separator, field.Field, cmp.Or(field.Old, "(unset)"), cmp.Or(field.New, "(unset)"))
-		if field.Secret {
-			fmt.Fprint(w, " (a secret changes)")
-		}
+		fmt.Fprint(w, separator, field.Field, ": ")
+		printChange(w, field)
 	}
 	if c.Note != "" {
 		fmt.Fprint(w, separator, c.Note)
 	}
 	fmt.Fprintln(w)
+}
+
+func printChange(w io.Writer, c rowtext.Change) {
+	var lines []string
+	if c.Elements != nil {
+		fmt.Fprint(w, c.Elements.Summary)
+		lines = c.Elements.Lines
+	} else {
+		fmt.Fprint(w, cmp.Or(c.Old, "(unset)"), " -> ", cmp.Or(c.New, "(unset)"))
+	}
+
+	if c.Secret {
+		fmt.Fprint(w, " (a secret changes)")
+	}
+	for _, line := range lines {
+		fmt.Fprint(w, "\n      ", line)
+	}
 }
 
 func (r *applyResult) total() int { return r.Add + r.Change + r.Delete + r.Renew }

@@ -39,6 +39,8 @@ type Change struct {
 	New   string `json:"new,omitempty"`
 	// Secret is true if the values behind the placeholders differ.
 	Secret bool `json:"secret,omitempty"`
+	// Elements is not nil if people should read it instead of Old and New.
+	Elements *Elements `json:"-"`
 }
 
 // Diff returns the fields that differ, with dotted paths into messages and maps. A message that is nil counts as empty.
@@ -104,5 +106,7 @@ func diffField(changes []Change, path string, before, after side) []Change {
 	if c.Old == c.New && !c.Secret {
 		return changes
 	}
+
+	c.Elements = diffElements(c, before, after)
 	return append(changes, c)
 }

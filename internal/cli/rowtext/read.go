@@ -141,7 +141,29 @@ func (r *Reader) document(n node, bad *flaw) {
 		for i := range n.kids {
 			r.item(&n.kids[i])
 		}
+	case n.kind == mapping:
+		r.topLevel(n)
 	case n.kind != null:
+		r.item(&n)
+	}
+}
+
+// topLevel reads a document that is a mapping. Beside the names of tables, it may have names for other tools. A single
+// row keeps such names, since they can be its fields.
+func (r *Reader) topLevel(n node) {
+	rest := n
+	rest.kids = slices.DeleteFunc(slices.Clone(n.kids), func(kid node) bool {
+		return kid.name == "$schema" || strings.HasPrefix(kid.name, "x-")
+	})
+
+	switch {
+	case len(rest.kids) == len(n.kids):
+		r.item(&n)
+	case len(rest.kids) == 0 && r.Default == "":
+		r.hasMapping = true
+	case r.isGroups(&rest):
+		r.item(&rest)
+	default:
 		r.item(&n)
 	}
 }

@@ -271,8 +271,12 @@ func TestEncodedRowsKeepTheirOrder(t *testing.T) {
 func TestDiff(t *testing.T) {
 	var rows []Row
 	r := newTables(t).reader(func(row Row) error { rows = append(rows, row); return nil })
-	r.Read("f", strings.NewReader("T:\n- {id: a, up: true, labels: {x: 1, y: 2}, free: 1}\n- {id: a, port: 1, labels: {x: 1, y: \"\\n\"}, free: '1'}"))
-	want := []Change{{"port", "", "1", false}, {"labels.y", "2", `"\n"`, false}, {"free", "1", `"1"`, false}, {"up", "true", "", false}}
+	r.Read("f", strings.NewReader("T:\n- {id: a, up: true, labels: {x: 1, y: 2}, free: 1}\n"+
+		"- {id: a, port: 1, labels: {x: 1, y: \"\\t\"}, free: '1'}"))
+	want := []Change{
+		{Field: "port", New: "1"}, {Field: "labels.y", Old: "2", New: `"\t"`},
+		{Field: "free", Old: "1", New: `"1"`}, {Field: "up", Old: "true"},
+	}
 	if got := Diff(rows[0].Message, rows[1].Message, nil); !slices.Equal(got, want) {
 		t.Error(got)
 	}

@@ -146,7 +146,10 @@ func TestHiddenDiff(t *testing.T) {
 	const hidden, inList = "[REDACTED]", `[{"pin":"[REDACTED]"}]`
 	s := newSecretTable(t)
 	before, after := s.row("{id: a, pin: 1, key: aQ, tokens: {a: 1}, list: [{pin: 1}]}"), s.row("{id: b, pin: 1, tokens: {b: 1}, list: [{pin: 2}]}")
-	want := []Change{{"id", "a", "b", false}, {"tokens", hidden, hidden, true}, {"list", inList, inList, true}, {"key", hidden, "", true}}
+	want := []Change{
+		{"id", "a", "b", false, nil}, {"tokens", hidden, hidden, true, nil},
+		{"list", inList, inList, true, nil}, {"key", hidden, "", true, nil},
+	}
 	if got := HiddenDiff(s.Schema, before.Message, after.Message, s.types); !slices.Equal(got, want) {
 		t.Error(got)
 	}

@@ -22,6 +22,8 @@ var (
 		`of up to %d segments and %d bytes, without control characters and without a segment "." or ".."`, MaxSegments, MaxPath)
 	errGlob = errors.New(`a path pattern has no wildcards, variables or query: ` +
 		`write "/api" for that path and all below it, or "=/api" for that path alone`)
+	errExactGlob = errors.New(`a path pattern has no wildcards, variables or query: ` +
+		`write "=/api" without them, or "/api" to match all below it too`)
 	errEscaped = errors.New(`a path pattern is compared with the decoded path: write "/a b", not "/a%20b"`)
 
 	glob   = regexp.MustCompile(`[*?]|\{.*\}|\[[!^]?(\w-\w)+\]`)
@@ -34,6 +36,8 @@ func CheckLiteralPath(pattern string) error {
 	switch {
 	case !strings.ContainsAny(pattern, "*?{[%"):
 		return nil
+	case glob.MatchString(pattern) && strings.HasPrefix(pattern, "="):
+		return errExactGlob
 	case glob.MatchString(pattern):
 		return errGlob
 	case escape.MatchString(pattern):

@@ -69,9 +69,10 @@ func TestEachTokenHasOneSpelling(t *testing.T) {
 
 func TestCheckLiteralPath(t *testing.T) {
 	for want, paths := range map[error][]string{
-		nil:        {"", "/a b", "/100%", "/5%off", "/pages/[post-id].js", "/v1/a:get", "=/~me/ü"},
-		errGlob:    {"/api*", "/api/**", "/*.png", "=/a/.*", "/a?b=1", "/users/{id}", "/v[0-9]"},
-		errEscaped: {"/a%20b", "=/a%2fb", "/caf%C3%A9"},
+		nil:          {"", "/a b", "/100%", "/5%off", "/pages/[post-id].js", "/v1/a:get", "=/~me/ü"},
+		errExactGlob: {"=/a/.*", "=/a?b=1"},
+		errGlob:      {"/api*", "/api/**", "/*.png", "/a?b=1", "/users/{id}", "/v[0-9]"},
+		errEscaped:   {"/a%20b", "=/a%2fb", "/caf%C3%A9"},
 	} {
 		for _, path := range paths {
 			if err := CheckLiteralPath(path); !errors.Is(err, want) {

@@ -14,7 +14,7 @@ import (
 
 var (
 	errUnauthenticated = nova.Errorf(nova.CodeUnauthenticated, "a known bearer token is needed")
-	errForbidden       = nova.Errorf(nova.CodePermissionDenied, "the bearer token does not allow this")
+	errForbidden       = nova.Errorf(nova.CodePermissionDenied, "the "+nova.TextToken+" does not allow this")
 	errCrossOrigin     = nova.Errorf(nova.CodePermissionDenied, "cross-origin request denied")
 	errNotJSON         = nova.Errorf(nova.CodeMediaType, "the body must have Content-Type: application/json")
 	errShutdown        = nova.NotWritten(errors.New("this node is shutting down; try another"))

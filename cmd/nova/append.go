@@ -217,7 +217,7 @@ func (a *appender) persist(ctx context.Context, batch []client.Record, call appe
 // reaches the client only as text.
 func tooLarge(err error) bool {
 	return errors.As(err, new(*client.InvalidError)) &&
-		(errors.Is(err, nova.ErrProxyLimit) || strings.Contains(err.Error(), "needs a NATS message of"))
+		(errors.Is(err, nova.ErrProxyLimit) || strings.Contains(err.Error(), nova.TextTooLarge))
 }
 
 // plain appends records as they are read, with many in flight.

@@ -110,7 +110,8 @@ func hintOfKind(verb *cobra.Command, err error) string {
 		return "use --replicas 1; more copies need a server that was started on a cluster (nova serve --nats URL)"
 	case errors.As(err, &rejected) && rejected.Code == connect.CodeUnauthenticated.String():
 		return "give the bearer token by --token-file or NOVA_TOKEN"
-	case errors.As(err, &rejected) && rejected.Code == connect.CodePermissionDenied.String() && strings.Contains(rejected.Message, "bearer token"):
+	case errors.As(err, &rejected) && rejected.Code == connect.CodePermissionDenied.String() &&
+		strings.Contains(rejected.Message, nova.TextToken):
 		return "check the token's permissions for this namespace in the server's --auth file"
 	case notSent(err):
 		return "is nova serve running there? Set its URL with --server or NOVA_SERVER"

@@ -117,3 +117,11 @@ func OutOfRange(seq uint64, first, tail Position) *Error {
 	cause := fmt.Errorf("record %d is out of range: the stream starts at %d and its tail is %d", seq, first.SeqNum, tail.SeqNum)
 	return &Error{Code: CodeOutOfRange, SeqNum: seq, First: first, Tail: tail, Err: cause}
 }
+
+// A server's reason reaches a client only as text. Clients look for these parts of it, so they must not change.
+const (
+	// TextTooLarge is in the refusal of a batch that does not fit one message.
+	TextTooLarge = "needs a NATS message of"
+	// TextToken is in a refusal that is due to the client's token, and not to the server's NATS user.
+	TextToken = "bearer token"
+)

@@ -309,7 +309,8 @@ func CheckBatch(b *frame.Batch, maxMessage int) error {
 		return err
 	}
 	if n, most := frame.Head+frame.BatchSize(b), frameLimit(maxMessage); n > most {
-		return fmt.Errorf("%w: the batch needs a NATS message of %d bytes, at most %d are allowed", nova.ErrInvalid, n, most)
+		return fmt.Errorf("%w: the batch %s %d bytes, at most %d are allowed",
+			nova.ErrInvalid, nova.TextTooLarge, n, most)
 	}
 	return nil
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"maps"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
@@ -364,8 +365,9 @@ func (b *Binder) With(opts ...WriterOption) *Binder {
 
 // Err returns the first error of registering a table, or an error if there are options for a table that was not bound.
 func (b *Binder) Err() error {
+	bound := slices.Collect(maps.Keys(b.views))
 	for _, c := range b.tables {
-		if b.err == nil && b.views[c.d] == nil {
+		if b.err == nil && !slices.ContainsFunc(bound, c.isFor) {
 			return fmt.Errorf("an option names table %s, which is not in the schema", c.d.types.value.ProtoReflect().Descriptor().FullName())
 		}
 	}
@@ -434,7 +436,7 @@ func BindKeyedWriter[K Key, V proto.Message](b *Binder, d *Desc[K, V]) *KeyedWri
 // optionsOf returns the options that tables has for d.
 func optionsOf(tables []TableConfig, d *desc) (opts []TableOption) {
 	for _, c := range tables {
-		if c.d == d {
+		if c.isFor(d) {
 			opts = append(opts, c.opts...)
 		}
 	}

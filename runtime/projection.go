@@ -63,11 +63,27 @@ func (o ProjectionOptions) Validate() error {
 type TableConfig struct {
 	d    *desc
 	opts []TableOption
+	// byTypes is true if d has only the table's Go types.
+	byTypes bool
+}
+
+func (c TableConfig) isFor(d *desc) bool { return c.d == d || c.byTypes && c.d.types == d.types }
+
+// ForHooks is ForTable for the result of a generated function such as WithRouteHooks, which determines its table. It
+// also returns a nil message of the table's type, or nil if the option sets no hooks.
+func ForHooks(hooks TableOption) (TableConfig, proto.Message) {
+	raw, ok := hooks.(*rawHooks)
+	if !ok {
+		return TableConfig{}, nil
+	}
+
+	d := &desc{keyFuncs: keyFuncs{types: raw.types}}
+	return TableConfig{d: d, opts: []TableOption{hooks}, byTypes: true}, raw.types.value
 }
 
 // ForTable returns options such as Resident or hooks for the table with this description.
 func ForTable[K Key, V proto.Message](d *Desc[K, V], opts ...TableOption) TableConfig {
-	return TableConfig{&d.d, opts}
+	return TableConfig{d: &d.d, opts: opts}
 }
 
 // StreamLog is the stream that a projection follows. Only package foldstream implements it.
@@ -158,7 +174,8 @@ func (b *ProjectionBuilder) start(ctx context.Context) (_ *Projection, err error
 		return nil, b.err
 	}
 	defer b.b.undoFailedStart(&err)
-	if i := slices.IndexFunc(b.o.Tables, func(c TableConfig) bool { return !slices.Contains(b.descs, c.d) }); i >= 0 {
+	isForeign := func(c TableConfig) bool { return !slices.ContainsFunc(b.descs, c.isFor) }
+	if i := slices.IndexFunc(b.o.Tables, isForeign); i >= 0 {
 		return nil, fmt.Errorf("option Tables[%d] is not for a table of this projection", i)
 	}
 	if err := errors.Join(b.b.errs...); err != nil {

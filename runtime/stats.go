@@ -29,7 +29,7 @@ type TableStatus struct {
 	RejectedKeys uint64 `json:"rejected_keys"`
 	// Unusable means that the table has served no row since Start, because a derived value or a function of Follow has
 	// refused those that the fold found then. That points to the program, so the fold is not ready until it accepts a
-	// row or the rejected ones are gone.
+	// row or the rejected ones are gone. A value that an earlier run has rejected while it was ready does not count.
 	Unusable bool `json:"unusable,omitempty"`
 	// UnknownEnumNames counts the accepted updates since Start whose JSON has an enum name that the schema lacks.
 	UnknownEnumNames uint64 `json:"unknown_enum_names,omitempty"`
@@ -103,9 +103,10 @@ type sinkStats struct {
 	loadTo atomic.Uint64
 
 	// Used by the loop alone.
-	listedTo      uint64 // the head when the last watch without a cursor opened
-	warnUnmatched throttle
-	warnSetAside  throttle
+	listedTo         uint64 // the head when the last watch without a cursor opened
+	warnUnmatched    throttle
+	warnSetAside     throttle
+	warnMissedDelete throttle
 }
 
 type tableStats struct {
@@ -118,8 +119,10 @@ type tableStats struct {
 // throttle allows one log line a minute.
 type throttle struct{ last time.Time }
 
+func (t *throttle) isDue() bool { return time.Since(t.last) >= time.Minute }
+
 func (t *throttle) allow() bool {
-	if time.Since(t.last) < time.Minute {
+	if !t.isDue() {
 		return false
 	}
 	t.last = time.Now()
@@ -260,6 +263,7 @@ func (k *tableSink) warn(b *follower.Batch) {
 	if len(p.unmatched) > 0 && s.warnUnmatched.allow() {
 		k.log.Warn("fold: key matches no table", "key", s.lastUnmatched)
 	}
+	k.warnOfMissedDeletes(b)
 }
 
 // tableFitness returns the name of each table, and whether it is usable.
@@ -268,7 +272,7 @@ func (k *tableSink) tableFitness() []TableStatus {
 	for i, t := range k.tables {
 		ts := &all[i]
 		ts.Name, ts.RejectedKeys = t.Name, uint64(t.rejectedKeys.Load())
-		ts.Unusable = t.failedAtStart.Load() && !t.hasServed.Load() && ts.RejectedKeys > 0
+		ts.Unusable = t.isUnusable()
 		if slices.ContainsFunc(k.tables, func(o *table) bool { return o != t && o.Name == t.Name }) {
 			ts.Name = string(t.Schema.Message)
 		}

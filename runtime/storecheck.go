@@ -61,6 +61,7 @@ func (b *Builder) checkStore(ctx context.Context, k *tableSink) error {
 			return err
 		}
 	}
+	k.warnOfUnusable()
 	return b.recordSecrets(ctx)
 }
 

@@ -87,7 +87,8 @@ type Seq uint64
 // Seq returns s as an integer.
 func (s Seq) Seq() uint64 { return uint64(s) }
 
-// Rev is the revision of one key, as a conditional Update or Delete takes it. The zero value is no revision.
+// Rev is the revision of one key, as a conditional Update or Delete takes it. The zero value is no revision. It has no
+// JSON form, so send its Seq.
 // One that a fold has returned is refused once that fold knows that the bucket was re-created or restored since.
 type Rev[K Key] struct {
 	key K

@@ -192,8 +192,8 @@ func (b *Bucket) featureFindings(info *jetstream.StreamInfo) (all []Finding) {
 		note("batches", purpose, "--batches", "allows no batches, fences or Lead")
 	}
 	if c.MaxAge > 0 && c.SubjectDeleteMarkerTTL == 0 && (c.Storage == jetstream.FileStorage || !c.AllowMsgTTL) {
-		note("markers", "for fences and Lead, with Config.NATS.NoTTLs on nodes that keep evicted rows", "--marker-ttl 1s",
-			"has a max age and no markers, so it can't keep a fencing token")
+		note("markers", "for fences and Lead, with Config.NATS.NoTTLs on nodes that keep evicted rows",
+			"--marker-ttl 1s", "has a max age and no markers, so it can't keep a fencing token")
 	}
 	return all
 }

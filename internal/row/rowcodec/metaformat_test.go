@@ -14,6 +14,7 @@ import (
 func TestFormatOfMetaRecords(t *testing.T) {
 	count := SetCounter(MetaCount+"t.Row", 300)
 	testkit.Released(t, "the key of a table's count", count.Key, "M.count.t.Row")
+	testkit.Released(t, "the key of a usable table", SetCounter(MetaUsable+"t.Row", 1).Key, "M.usable.t.Row")
 	testkit.Released(t, "a counter", count.Value, "\xac\x02")
 
 	s := testkit.Value(logstore.Open(filepath.Join(t.TempDir(), "store"), logstore.Options{Durability: logstore.None}))

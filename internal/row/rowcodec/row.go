@@ -114,6 +114,9 @@ func (c *Table) EachStored(ctx context.Context, g store.Getter, from []byte, f f
 const (
 	// MetaCount, followed by the full name of a table's message, is its number of rows.
 	MetaCount = "count."
+	// MetaUsable, followed by the full name of a table's message, is a revision up to which the table was usable
+	// despite its rejected values.
+	MetaUsable = "usable."
 	// MetaRejected is the number of keys whose newest value is rejected.
 	MetaRejected = "rejected"
 )

@@ -49,7 +49,7 @@ func Example_generatedHooks() {
 
 	run := func(write func(routesv1fold.RouteReadWriter) error) {
 		r := new(router)
-		hooks := fold.Hooks(routesv1fold.RouteDesc, r.LoadRoute, r.ApplyRoute)
+		hooks := fold.UseHooks(routesv1fold.WithRouteHooks(r))
 		db, err := fold.Open(ctx, nc, dir, routesv1fold.Edge, hooks)
 		if err != nil {
 			log.Fatal(err)

@@ -17,18 +17,29 @@ import (
 )
 
 func TestRouteNeedsAnOrigin(t *testing.T) {
-	apply := func(_ context.Context, c fold.Changes) error {
-		for _, e := range fold.Events(c, routesv1fold.RouteDesc) {
-			if e.New != nil && e.New.GetOrigin() == "" {
-				return fold.Reject(e, errors.New("no origin"))
-			}
+	origins := fold.Derive(routesv1fold.RouteDesc, func(row *routesv1.Route) (string, error) {
+		if row.GetOrigin() == "" {
+			return "", errors.New("no origin")
 		}
-		return nil
-	}
-	db := foldtest.Open(t, routesv1fold.Edge, fold.Follow(apply, routesv1fold.RouteDesc))
+		return row.GetOrigin(), nil
+	})
+	db := foldtest.Open(t, routesv1fold.Edge, origins.Option())
+
 	_, err := db.Tables.Route.Put(t.Context(), &routesv1.Route{Tenant: "acme", Domain: "shop.example"})
-	if _, ok := errors.AsType[*fold.Rejection](err); !ok {
-		t.Fatalf("got %v, want a rejection", err)
+	isRejected := errors.As(err, new(*fold.Rejection))
+	isStored := errors.As(err, new(*fold.WrittenError))
+	if !isRejected || isStored {
+		t.Fatalf("got %v, want a refusal", err)
+	}
+}
+
+func TestJunkIsRejected(t *testing.T) {
+	db := foldtest.Open(t, routesv1fold.Edge)
+	key := routesv1fold.RouteKey{Tenant: "acme", Domain: "shop.example"}
+	foldtest.PutRaw(t, db, key.String(), []byte("junk"))
+
+	if got := db.Status().RejectedKeys; got != 1 {
+		t.Errorf("got %d rejected keys, want 1", got)
 	}
 }
 

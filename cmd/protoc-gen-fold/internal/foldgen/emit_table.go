@@ -48,12 +48,12 @@ func (e *emitter) types(g *jen.Group) {
 	e.describe(g, "*Option configures the table for a program that uses package runtime directly.")
 	g.Add(e.id("*Option")).Op("=").Add(fold("TableOption"))
 
-	comment(g, fmt.Sprintf("%s is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed %s, or use %s.",
-		hooks, e.name("Unimplemented*Hooks"), e.name("*HookFuncs")))
+	comment(g, fmt.Sprintf("%s is for %s; see also fold.Follow. Embed %s, or use %s.",
+		hooks, e.name("With*Hooks"), e.name("Unimplemented*Hooks"), e.name("*HookFuncs")))
 	ctx := jen.Qual("context", "Context")
 	g.Id(hooks).Interface(
 		e.id("Load*").Params(ctx, e.id("*Rows")).Error().
-			Comment("// the rows on disk, before the first apply; repeated if it fails"),
+			Comment("// the rows on disk, before the first apply; it can't reject one"),
 		e.id("Apply*").Params(ctx, jen.Index().Add(e.id("*Event"))).Error().
 			Comment("// the changes, in revision order, before they are committed"),
 		e.id("mustEmbedUnimplemented*Hooks").Params(),
@@ -142,7 +142,7 @@ func (e *emitter) handles() {
 
 // hooks writes the option that registers hooks, and the methods of the two types that implement them.
 func (e *emitter) hooks() {
-	e.doc("With*Hooks sets the table's hooks. With fold.Open, use fold.Hooks instead.")
+	e.doc("With*Hooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.")
 	e.Func().Add(e.id("With*Hooks")).Params(jen.Id("h").Add(e.id("*Hooks"))).Add(e.id("*Option")).Block(
 		jen.Return(fold("HooksOf").Types(e.id("*HookFuncs")).Call(
 			jen.Id("h"), e.id("*Hooks").Dot(e.name("Load*")), e.id("*Hooks").Dot(e.name("Apply*")))),

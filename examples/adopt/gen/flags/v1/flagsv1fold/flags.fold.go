@@ -41,9 +41,9 @@ type (
 	FlagPrefix = runtime.Prefix[FlagKey]
 	// FlagOption configures the table for a program that uses package runtime directly.
 	FlagOption = runtime.TableOption
-	// FlagHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedFlagHooks, or use FlagHookFuncs.
+	// FlagHooks is for WithFlagHooks; see also fold.Follow. Embed UnimplementedFlagHooks, or use FlagHookFuncs.
 	FlagHooks interface {
-		LoadFlag(context.Context, FlagRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadFlag(context.Context, FlagRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyFlag(context.Context, []FlagEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedFlagHooks()
 	}
@@ -193,7 +193,7 @@ func NewFlagWriter(b runtime.Bucket, opts ...runtime.WriterOption) FlagWriter {
 // ParseFlag parses one entry of the bucket. It needs no fold.
 func ParseFlag(r runtime.RawEntry) (FlagEvent, *runtime.Rejection) { return FlagDesc.Parse(r) }
 
-// WithFlagHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithFlagHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithFlagHooks(h FlagHooks) FlagOption {
 	return runtime.HooksOf[FlagHookFuncs](h, FlagHooks.LoadFlag, FlagHooks.ApplyFlag)
 }

@@ -41,9 +41,9 @@ type (
 	OriginPrefix = runtime.Prefix[OriginKey]
 	// OriginOption configures the table for a program that uses package runtime directly.
 	OriginOption = runtime.TableOption
-	// OriginHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedOriginHooks, or use OriginHookFuncs.
+	// OriginHooks is for WithOriginHooks; see also fold.Follow. Embed UnimplementedOriginHooks, or use OriginHookFuncs.
 	OriginHooks interface {
-		LoadOrigin(context.Context, OriginRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadOrigin(context.Context, OriginRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyOrigin(context.Context, []OriginEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedOriginHooks()
 	}
@@ -191,7 +191,7 @@ func NewOriginWriter(b runtime.Bucket, opts ...runtime.WriterOption) OriginWrite
 // ParseOrigin parses one entry of the bucket. It needs no fold.
 func ParseOrigin(r runtime.RawEntry) (OriginEvent, *runtime.Rejection) { return OriginDesc.Parse(r) }
 
-// WithOriginHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithOriginHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithOriginHooks(h OriginHooks) OriginOption {
 	return runtime.HooksOf[OriginHookFuncs](h, OriginHooks.LoadOrigin, OriginHooks.ApplyOrigin)
 }

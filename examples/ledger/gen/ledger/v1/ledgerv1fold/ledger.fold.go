@@ -47,9 +47,9 @@ type (
 	AccountPrefix = runtime.Prefix[AccountKey]
 	// AccountOption configures the table for a program that uses package runtime directly.
 	AccountOption = runtime.TableOption
-	// AccountHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedAccountHooks, or use AccountHookFuncs.
+	// AccountHooks is for WithAccountHooks; see also fold.Follow. Embed UnimplementedAccountHooks, or use AccountHookFuncs.
 	AccountHooks interface {
-		LoadAccount(context.Context, AccountRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadAccount(context.Context, AccountRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyAccount(context.Context, []AccountEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedAccountHooks()
 	}
@@ -80,9 +80,9 @@ type (
 	ReceiptPrefix = runtime.Prefix[ReceiptKey]
 	// ReceiptOption configures the table for a program that uses package runtime directly.
 	ReceiptOption = runtime.TableOption
-	// ReceiptHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedReceiptHooks, or use ReceiptHookFuncs.
+	// ReceiptHooks is for WithReceiptHooks; see also fold.Follow. Embed UnimplementedReceiptHooks, or use ReceiptHookFuncs.
 	ReceiptHooks interface {
-		LoadReceipt(context.Context, ReceiptRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadReceipt(context.Context, ReceiptRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyReceipt(context.Context, []ReceiptEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedReceiptHooks()
 	}
@@ -195,7 +195,7 @@ func (t AccountTable) At(s *runtime.Snapshot) AccountTable { return AccountTable
 // ParseAccount parses one entry of the bucket. It needs no fold.
 func ParseAccount(r runtime.RawEntry) (AccountEvent, *runtime.Rejection) { return AccountDesc.Parse(r) }
 
-// WithAccountHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithAccountHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithAccountHooks(h AccountHooks) AccountOption {
 	return runtime.HooksOf[AccountHookFuncs](h, AccountHooks.LoadAccount, AccountHooks.ApplyAccount)
 }
@@ -297,7 +297,7 @@ func (t ReceiptTable) At(s *runtime.Snapshot) ReceiptTable { return ReceiptTable
 // ParseReceipt parses one entry of the bucket. It needs no fold.
 func ParseReceipt(r runtime.RawEntry) (ReceiptEvent, *runtime.Rejection) { return ReceiptDesc.Parse(r) }
 
-// WithReceiptHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithReceiptHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithReceiptHooks(h ReceiptHooks) ReceiptOption {
 	return runtime.HooksOf[ReceiptHookFuncs](h, ReceiptHooks.LoadReceipt, ReceiptHooks.ApplyReceipt)
 }

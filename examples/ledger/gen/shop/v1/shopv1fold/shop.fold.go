@@ -47,9 +47,9 @@ type (
 	MailPrefix = runtime.Prefix[MailKey]
 	// MailOption configures the table for a program that uses package runtime directly.
 	MailOption = runtime.TableOption
-	// MailHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedMailHooks, or use MailHookFuncs.
+	// MailHooks is for WithMailHooks; see also fold.Follow. Embed UnimplementedMailHooks, or use MailHookFuncs.
 	MailHooks interface {
-		LoadMail(context.Context, MailRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadMail(context.Context, MailRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyMail(context.Context, []MailEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedMailHooks()
 	}
@@ -80,9 +80,9 @@ type (
 	RequestPrefix = runtime.Prefix[RequestKey]
 	// RequestOption configures the table for a program that uses package runtime directly.
 	RequestOption = runtime.TableOption
-	// RequestHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRequestHooks, or use RequestHookFuncs.
+	// RequestHooks is for WithRequestHooks; see also fold.Follow. Embed UnimplementedRequestHooks, or use RequestHookFuncs.
 	RequestHooks interface {
-		LoadRequest(context.Context, RequestRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadRequest(context.Context, RequestRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyRequest(context.Context, []RequestEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedRequestHooks()
 	}
@@ -195,7 +195,7 @@ func (t MailTable) At(s *runtime.Snapshot) MailTable { return MailTable{t.Table.
 // ParseMail parses one entry of the bucket. It needs no fold.
 func ParseMail(r runtime.RawEntry) (MailEvent, *runtime.Rejection) { return MailDesc.Parse(r) }
 
-// WithMailHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithMailHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithMailHooks(h MailHooks) MailOption {
 	return runtime.HooksOf[MailHookFuncs](h, MailHooks.LoadMail, MailHooks.ApplyMail)
 }
@@ -297,7 +297,7 @@ func (t RequestTable) At(s *runtime.Snapshot) RequestTable { return RequestTable
 // ParseRequest parses one entry of the bucket. It needs no fold.
 func ParseRequest(r runtime.RawEntry) (RequestEvent, *runtime.Rejection) { return RequestDesc.Parse(r) }
 
-// WithRequestHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithRequestHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithRequestHooks(h RequestHooks) RequestOption {
 	return runtime.HooksOf[RequestHookFuncs](h, RequestHooks.LoadRequest, RequestHooks.ApplyRequest)
 }

@@ -41,9 +41,9 @@ type (
 	DomainPrefix = runtime.Prefix[DomainKey]
 	// DomainOption configures the table for a program that uses package runtime directly.
 	DomainOption = runtime.TableOption
-	// DomainHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedDomainHooks, or use DomainHookFuncs.
+	// DomainHooks is for WithDomainHooks; see also fold.Follow. Embed UnimplementedDomainHooks, or use DomainHookFuncs.
 	DomainHooks interface {
-		LoadDomain(context.Context, DomainRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadDomain(context.Context, DomainRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyDomain(context.Context, []DomainEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedDomainHooks()
 	}
@@ -79,9 +79,9 @@ type (
 	CertPrefix = runtime.Prefix[CertKey]
 	// CertOption configures the table for a program that uses package runtime directly.
 	CertOption = runtime.TableOption
-	// CertHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedCertHooks, or use CertHookFuncs.
+	// CertHooks is for WithCertHooks; see also fold.Follow. Embed UnimplementedCertHooks, or use CertHookFuncs.
 	CertHooks interface {
-		LoadCert(context.Context, CertRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadCert(context.Context, CertRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyCert(context.Context, []CertEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedCertHooks()
 	}
@@ -247,7 +247,7 @@ func NewDomainWriter(b runtime.Bucket, opts ...runtime.WriterOption) DomainWrite
 // ParseDomain parses one entry of the bucket. It needs no fold.
 func ParseDomain(r runtime.RawEntry) (DomainEvent, *runtime.Rejection) { return DomainDesc.Parse(r) }
 
-// WithDomainHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithDomainHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithDomainHooks(h DomainHooks) DomainOption {
 	return runtime.HooksOf[DomainHookFuncs](h, DomainHooks.LoadDomain, DomainHooks.ApplyDomain)
 }
@@ -421,7 +421,7 @@ func NewCertWriter(b runtime.Bucket, opts ...runtime.WriterOption) CertWriter {
 // ParseCert parses one entry of the bucket. It needs no fold.
 func ParseCert(r runtime.RawEntry) (CertEvent, *runtime.Rejection) { return CertDesc.Parse(r) }
 
-// WithCertHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithCertHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithCertHooks(h CertHooks) CertOption {
 	return runtime.HooksOf[CertHookFuncs](h, CertHooks.LoadCert, CertHooks.ApplyCert)
 }

@@ -41,9 +41,9 @@ type (
 	RoutePrefix = runtime.Prefix[RouteKey]
 	// RouteOption configures the table for a program that uses package runtime directly.
 	RouteOption = runtime.TableOption
-	// RouteHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRouteHooks, or use RouteHookFuncs.
+	// RouteHooks is for WithRouteHooks; see also fold.Follow. Embed UnimplementedRouteHooks, or use RouteHookFuncs.
 	RouteHooks interface {
-		LoadRoute(context.Context, RouteRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadRoute(context.Context, RouteRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyRoute(context.Context, []RouteEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedRouteHooks()
 	}
@@ -188,7 +188,7 @@ func NewRouteWriter(b runtime.Bucket, opts ...runtime.WriterOption) RouteWriter 
 // ParseRoute parses one entry of the bucket. It needs no fold.
 func ParseRoute(r runtime.RawEntry) (RouteEvent, *runtime.Rejection) { return RouteDesc.Parse(r) }
 
-// WithRouteHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithRouteHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithRouteHooks(h RouteHooks) RouteOption {
 	return runtime.HooksOf[RouteHookFuncs](h, RouteHooks.LoadRoute, RouteHooks.ApplyRoute)
 }

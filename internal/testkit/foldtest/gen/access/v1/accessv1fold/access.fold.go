@@ -41,9 +41,9 @@ type (
 	CredentialPrefix = runtime.Prefix[CredentialKey]
 	// CredentialOption configures the table for a program that uses package runtime directly.
 	CredentialOption = runtime.TableOption
-	// CredentialHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedCredentialHooks, or use CredentialHookFuncs.
+	// CredentialHooks is for WithCredentialHooks; see also fold.Follow. Embed UnimplementedCredentialHooks, or use CredentialHookFuncs.
 	CredentialHooks interface {
-		LoadCredential(context.Context, CredentialRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadCredential(context.Context, CredentialRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyCredential(context.Context, []CredentialEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedCredentialHooks()
 	}
@@ -196,7 +196,7 @@ func ParseCredential(r runtime.RawEntry) (CredentialEvent, *runtime.Rejection) {
 	return CredentialDesc.Parse(r)
 }
 
-// WithCredentialHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithCredentialHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithCredentialHooks(h CredentialHooks) CredentialOption {
 	return runtime.HooksOf[CredentialHookFuncs](h, CredentialHooks.LoadCredential, CredentialHooks.ApplyCredential)
 }

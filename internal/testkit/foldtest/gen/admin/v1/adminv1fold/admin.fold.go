@@ -40,9 +40,9 @@ type (
 	TenantPrefix = runtime.Prefix[TenantKey]
 	// TenantOption configures the table for a program that uses package runtime directly.
 	TenantOption = runtime.TableOption
-	// TenantHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedTenantHooks, or use TenantHookFuncs.
+	// TenantHooks is for WithTenantHooks; see also fold.Follow. Embed UnimplementedTenantHooks, or use TenantHookFuncs.
 	TenantHooks interface {
-		LoadTenant(context.Context, TenantRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadTenant(context.Context, TenantRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyTenant(context.Context, []TenantEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedTenantHooks()
 	}
@@ -77,9 +77,9 @@ type (
 	AppPrefix = runtime.Prefix[AppKey]
 	// AppOption configures the table for a program that uses package runtime directly.
 	AppOption = runtime.TableOption
-	// AppHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedAppHooks, or use AppHookFuncs.
+	// AppHooks is for WithAppHooks; see also fold.Follow. Embed UnimplementedAppHooks, or use AppHookFuncs.
 	AppHooks interface {
-		LoadApp(context.Context, AppRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadApp(context.Context, AppRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyApp(context.Context, []AppEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedAppHooks()
 	}
@@ -227,7 +227,7 @@ func NewTenantWriter(b runtime.Bucket, opts ...runtime.WriterOption) TenantWrite
 // ParseTenant parses one entry of the bucket. It needs no fold.
 func ParseTenant(r runtime.RawEntry) (TenantEvent, *runtime.Rejection) { return TenantDesc.Parse(r) }
 
-// WithTenantHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithTenantHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithTenantHooks(h TenantHooks) TenantOption {
 	return runtime.HooksOf[TenantHookFuncs](h, TenantHooks.LoadTenant, TenantHooks.ApplyTenant)
 }
@@ -405,7 +405,7 @@ func NewAppWriter(b runtime.Bucket, opts ...runtime.WriterOption) AppWriter {
 // ParseApp parses one entry of the bucket. It needs no fold.
 func ParseApp(r runtime.RawEntry) (AppEvent, *runtime.Rejection) { return AppDesc.Parse(r) }
 
-// WithAppHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithAppHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithAppHooks(h AppHooks) AppOption {
 	return runtime.HooksOf[AppHookFuncs](h, AppHooks.LoadApp, AppHooks.ApplyApp)
 }

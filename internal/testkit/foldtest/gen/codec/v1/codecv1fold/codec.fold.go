@@ -41,9 +41,9 @@ type (
 	BinaryPrefix = runtime.Prefix[BinaryKey]
 	// BinaryOption configures the table for a program that uses package runtime directly.
 	BinaryOption = runtime.TableOption
-	// BinaryHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedBinaryHooks, or use BinaryHookFuncs.
+	// BinaryHooks is for WithBinaryHooks; see also fold.Follow. Embed UnimplementedBinaryHooks, or use BinaryHookFuncs.
 	BinaryHooks interface {
-		LoadBinary(context.Context, BinaryRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadBinary(context.Context, BinaryRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyBinary(context.Context, []BinaryEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedBinaryHooks()
 	}
@@ -82,9 +82,9 @@ type (
 	JsonPrefix = runtime.Prefix[JsonKey]
 	// JsonOption configures the table for a program that uses package runtime directly.
 	JsonOption = runtime.TableOption
-	// JsonHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedJsonHooks, or use JsonHookFuncs.
+	// JsonHooks is for WithJsonHooks; see also fold.Follow. Embed UnimplementedJsonHooks, or use JsonHookFuncs.
 	JsonHooks interface {
-		LoadJson(context.Context, JsonRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadJson(context.Context, JsonRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyJson(context.Context, []JsonEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedJsonHooks()
 	}
@@ -123,9 +123,9 @@ type (
 	JsonFilledPrefix = runtime.Prefix[JsonFilledKey]
 	// JsonFilledOption configures the table for a program that uses package runtime directly.
 	JsonFilledOption = runtime.TableOption
-	// JsonFilledHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedJsonFilledHooks, or use JsonFilledHookFuncs.
+	// JsonFilledHooks is for WithJsonFilledHooks; see also fold.Follow. Embed UnimplementedJsonFilledHooks, or use JsonFilledHookFuncs.
 	JsonFilledHooks interface {
-		LoadJsonFilled(context.Context, JsonFilledRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadJsonFilled(context.Context, JsonFilledRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyJsonFilled(context.Context, []JsonFilledEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedJsonFilledHooks()
 	}
@@ -161,9 +161,9 @@ type (
 	SharedPrefix = runtime.Prefix[SharedKey]
 	// SharedOption configures the table for a program that uses package runtime directly.
 	SharedOption = runtime.TableOption
-	// SharedHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedSharedHooks, or use SharedHookFuncs.
+	// SharedHooks is for WithSharedHooks; see also fold.Follow. Embed UnimplementedSharedHooks, or use SharedHookFuncs.
 	SharedHooks interface {
-		LoadShared(context.Context, SharedRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadShared(context.Context, SharedRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyShared(context.Context, []SharedEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedSharedHooks()
 	}
@@ -202,9 +202,9 @@ type (
 	RawBytesPrefix = runtime.Prefix[RawBytesKey]
 	// RawBytesOption configures the table for a program that uses package runtime directly.
 	RawBytesOption = runtime.TableOption
-	// RawBytesHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRawBytesHooks, or use RawBytesHookFuncs.
+	// RawBytesHooks is for WithRawBytesHooks; see also fold.Follow. Embed UnimplementedRawBytesHooks, or use RawBytesHookFuncs.
 	RawBytesHooks interface {
-		LoadRawBytes(context.Context, RawBytesRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadRawBytes(context.Context, RawBytesRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyRawBytes(context.Context, []RawBytesEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedRawBytesHooks()
 	}
@@ -240,9 +240,9 @@ type (
 	RawTextPrefix = runtime.Prefix[RawTextKey]
 	// RawTextOption configures the table for a program that uses package runtime directly.
 	RawTextOption = runtime.TableOption
-	// RawTextHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRawTextHooks, or use RawTextHookFuncs.
+	// RawTextHooks is for WithRawTextHooks; see also fold.Follow. Embed UnimplementedRawTextHooks, or use RawTextHookFuncs.
 	RawTextHooks interface {
-		LoadRawText(context.Context, RawTextRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadRawText(context.Context, RawTextRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyRawText(context.Context, []RawTextEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedRawTextHooks()
 	}
@@ -278,9 +278,9 @@ type (
 	RawOnePrefix = runtime.Prefix[RawOneKey]
 	// RawOneOption configures the table for a program that uses package runtime directly.
 	RawOneOption = runtime.TableOption
-	// RawOneHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRawOneHooks, or use RawOneHookFuncs.
+	// RawOneHooks is for WithRawOneHooks; see also fold.Follow. Embed UnimplementedRawOneHooks, or use RawOneHookFuncs.
 	RawOneHooks interface {
-		LoadRawOne(context.Context, RawOneRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadRawOne(context.Context, RawOneRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyRawOne(context.Context, []RawOneEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedRawOneHooks()
 	}
@@ -316,9 +316,9 @@ type (
 	AnyRawPrefix = runtime.Prefix[AnyRawKey]
 	// AnyRawOption configures the table for a program that uses package runtime directly.
 	AnyRawOption = runtime.TableOption
-	// AnyRawHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedAnyRawHooks, or use AnyRawHookFuncs.
+	// AnyRawHooks is for WithAnyRawHooks; see also fold.Follow. Embed UnimplementedAnyRawHooks, or use AnyRawHookFuncs.
 	AnyRawHooks interface {
-		LoadAnyRaw(context.Context, AnyRawRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadAnyRaw(context.Context, AnyRawRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyAnyRaw(context.Context, []AnyRawEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedAnyRawHooks()
 	}
@@ -354,9 +354,9 @@ type (
 	AnyJsonPrefix = runtime.Prefix[AnyJsonKey]
 	// AnyJsonOption configures the table for a program that uses package runtime directly.
 	AnyJsonOption = runtime.TableOption
-	// AnyJsonHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedAnyJsonHooks, or use AnyJsonHookFuncs.
+	// AnyJsonHooks is for WithAnyJsonHooks; see also fold.Follow. Embed UnimplementedAnyJsonHooks, or use AnyJsonHookFuncs.
 	AnyJsonHooks interface {
-		LoadAnyJson(context.Context, AnyJsonRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadAnyJson(context.Context, AnyJsonRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyAnyJson(context.Context, []AnyJsonEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedAnyJsonHooks()
 	}
@@ -392,9 +392,9 @@ type (
 	AnyBinaryPrefix = runtime.Prefix[AnyBinaryKey]
 	// AnyBinaryOption configures the table for a program that uses package runtime directly.
 	AnyBinaryOption = runtime.TableOption
-	// AnyBinaryHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedAnyBinaryHooks, or use AnyBinaryHookFuncs.
+	// AnyBinaryHooks is for WithAnyBinaryHooks; see also fold.Follow. Embed UnimplementedAnyBinaryHooks, or use AnyBinaryHookFuncs.
 	AnyBinaryHooks interface {
-		LoadAnyBinary(context.Context, AnyBinaryRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadAnyBinary(context.Context, AnyBinaryRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyAnyBinary(context.Context, []AnyBinaryEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedAnyBinaryHooks()
 	}
@@ -430,9 +430,9 @@ type (
 	CheckedPrefix = runtime.Prefix[CheckedKey]
 	// CheckedOption configures the table for a program that uses package runtime directly.
 	CheckedOption = runtime.TableOption
-	// CheckedHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedCheckedHooks, or use CheckedHookFuncs.
+	// CheckedHooks is for WithCheckedHooks; see also fold.Follow. Embed UnimplementedCheckedHooks, or use CheckedHookFuncs.
 	CheckedHooks interface {
-		LoadChecked(context.Context, CheckedRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadChecked(context.Context, CheckedRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyChecked(context.Context, []CheckedEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedCheckedHooks()
 	}
@@ -468,9 +468,9 @@ type (
 	CheckedFilledPrefix = runtime.Prefix[CheckedFilledKey]
 	// CheckedFilledOption configures the table for a program that uses package runtime directly.
 	CheckedFilledOption = runtime.TableOption
-	// CheckedFilledHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedCheckedFilledHooks, or use CheckedFilledHookFuncs.
+	// CheckedFilledHooks is for WithCheckedFilledHooks; see also fold.Follow. Embed UnimplementedCheckedFilledHooks, or use CheckedFilledHookFuncs.
 	CheckedFilledHooks interface {
-		LoadCheckedFilled(context.Context, CheckedFilledRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadCheckedFilled(context.Context, CheckedFilledRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyCheckedFilled(context.Context, []CheckedFilledEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedCheckedFilledHooks()
 	}
@@ -506,9 +506,9 @@ type (
 	CheckedHaltPrefix = runtime.Prefix[CheckedHaltKey]
 	// CheckedHaltOption configures the table for a program that uses package runtime directly.
 	CheckedHaltOption = runtime.TableOption
-	// CheckedHaltHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedCheckedHaltHooks, or use CheckedHaltHookFuncs.
+	// CheckedHaltHooks is for WithCheckedHaltHooks; see also fold.Follow. Embed UnimplementedCheckedHaltHooks, or use CheckedHaltHookFuncs.
 	CheckedHaltHooks interface {
-		LoadCheckedHalt(context.Context, CheckedHaltRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadCheckedHalt(context.Context, CheckedHaltRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyCheckedHalt(context.Context, []CheckedHaltEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedCheckedHaltHooks()
 	}
@@ -701,7 +701,7 @@ func NewBinaryWriter(b runtime.Bucket, opts ...runtime.WriterOption) BinaryWrite
 // ParseBinary parses one entry of the bucket. It needs no fold.
 func ParseBinary(r runtime.RawEntry) (BinaryEvent, *runtime.Rejection) { return BinaryDesc.Parse(r) }
 
-// WithBinaryHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithBinaryHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithBinaryHooks(h BinaryHooks) BinaryOption {
 	return runtime.HooksOf[BinaryHookFuncs](h, BinaryHooks.LoadBinary, BinaryHooks.ApplyBinary)
 }
@@ -860,7 +860,7 @@ func NewJsonWriter(b runtime.Bucket, opts ...runtime.WriterOption) JsonWriter {
 // ParseJson parses one entry of the bucket. It needs no fold.
 func ParseJson(r runtime.RawEntry) (JsonEvent, *runtime.Rejection) { return JsonDesc.Parse(r) }
 
-// WithJsonHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithJsonHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithJsonHooks(h JsonHooks) JsonOption {
 	return runtime.HooksOf[JsonHookFuncs](h, JsonHooks.LoadJson, JsonHooks.ApplyJson)
 }
@@ -1028,7 +1028,7 @@ func ParseJsonFilled(r runtime.RawEntry) (JsonFilledEvent, *runtime.Rejection) {
 	return JsonFilledDesc.Parse(r)
 }
 
-// WithJsonFilledHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithJsonFilledHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithJsonFilledHooks(h JsonFilledHooks) JsonFilledOption {
 	return runtime.HooksOf[JsonFilledHookFuncs](h, JsonFilledHooks.LoadJsonFilled, JsonFilledHooks.ApplyJsonFilled)
 }
@@ -1186,7 +1186,7 @@ func NewSharedWriter(b runtime.Bucket, opts ...runtime.WriterOption) SharedWrite
 // ParseShared parses one entry of the bucket. It needs no fold.
 func ParseShared(r runtime.RawEntry) (SharedEvent, *runtime.Rejection) { return SharedDesc.Parse(r) }
 
-// WithSharedHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithSharedHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithSharedHooks(h SharedHooks) SharedOption {
 	return runtime.HooksOf[SharedHookFuncs](h, SharedHooks.LoadShared, SharedHooks.ApplyShared)
 }
@@ -1349,7 +1349,7 @@ func ParseRawBytes(r runtime.RawEntry) (RawBytesEvent, *runtime.Rejection) {
 	return RawBytesDesc.Parse(r)
 }
 
-// WithRawBytesHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithRawBytesHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithRawBytesHooks(h RawBytesHooks) RawBytesOption {
 	return runtime.HooksOf[RawBytesHookFuncs](h, RawBytesHooks.LoadRawBytes, RawBytesHooks.ApplyRawBytes)
 }
@@ -1502,7 +1502,7 @@ func NewRawTextWriter(b runtime.Bucket, opts ...runtime.WriterOption) RawTextWri
 // ParseRawText parses one entry of the bucket. It needs no fold.
 func ParseRawText(r runtime.RawEntry) (RawTextEvent, *runtime.Rejection) { return RawTextDesc.Parse(r) }
 
-// WithRawTextHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithRawTextHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithRawTextHooks(h RawTextHooks) RawTextOption {
 	return runtime.HooksOf[RawTextHookFuncs](h, RawTextHooks.LoadRawText, RawTextHooks.ApplyRawText)
 }
@@ -1658,7 +1658,7 @@ func NewRawOneWriter(b runtime.Bucket, opts ...runtime.WriterOption) RawOneWrite
 // ParseRawOne parses one entry of the bucket. It needs no fold.
 func ParseRawOne(r runtime.RawEntry) (RawOneEvent, *runtime.Rejection) { return RawOneDesc.Parse(r) }
 
-// WithRawOneHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithRawOneHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithRawOneHooks(h RawOneHooks) RawOneOption {
 	return runtime.HooksOf[RawOneHookFuncs](h, RawOneHooks.LoadRawOne, RawOneHooks.ApplyRawOne)
 }
@@ -1814,7 +1814,7 @@ func NewAnyRawWriter(b runtime.Bucket, opts ...runtime.WriterOption) AnyRawWrite
 // ParseAnyRaw parses one entry of the bucket. It needs no fold.
 func ParseAnyRaw(r runtime.RawEntry) (AnyRawEvent, *runtime.Rejection) { return AnyRawDesc.Parse(r) }
 
-// WithAnyRawHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithAnyRawHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithAnyRawHooks(h AnyRawHooks) AnyRawOption {
 	return runtime.HooksOf[AnyRawHookFuncs](h, AnyRawHooks.LoadAnyRaw, AnyRawHooks.ApplyAnyRaw)
 }
@@ -1970,7 +1970,7 @@ func NewAnyJsonWriter(b runtime.Bucket, opts ...runtime.WriterOption) AnyJsonWri
 // ParseAnyJson parses one entry of the bucket. It needs no fold.
 func ParseAnyJson(r runtime.RawEntry) (AnyJsonEvent, *runtime.Rejection) { return AnyJsonDesc.Parse(r) }
 
-// WithAnyJsonHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithAnyJsonHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithAnyJsonHooks(h AnyJsonHooks) AnyJsonOption {
 	return runtime.HooksOf[AnyJsonHookFuncs](h, AnyJsonHooks.LoadAnyJson, AnyJsonHooks.ApplyAnyJson)
 }
@@ -2130,7 +2130,7 @@ func ParseAnyBinary(r runtime.RawEntry) (AnyBinaryEvent, *runtime.Rejection) {
 	return AnyBinaryDesc.Parse(r)
 }
 
-// WithAnyBinaryHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithAnyBinaryHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithAnyBinaryHooks(h AnyBinaryHooks) AnyBinaryOption {
 	return runtime.HooksOf[AnyBinaryHookFuncs](h, AnyBinaryHooks.LoadAnyBinary, AnyBinaryHooks.ApplyAnyBinary)
 }
@@ -2288,7 +2288,7 @@ func NewCheckedWriter(b runtime.Bucket, opts ...runtime.WriterOption) CheckedWri
 // ParseChecked parses one entry of the bucket. It needs no fold.
 func ParseChecked(r runtime.RawEntry) (CheckedEvent, *runtime.Rejection) { return CheckedDesc.Parse(r) }
 
-// WithCheckedHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithCheckedHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithCheckedHooks(h CheckedHooks) CheckedOption {
 	return runtime.HooksOf[CheckedHookFuncs](h, CheckedHooks.LoadChecked, CheckedHooks.ApplyChecked)
 }
@@ -2452,7 +2452,7 @@ func ParseCheckedFilled(r runtime.RawEntry) (CheckedFilledEvent, *runtime.Reject
 	return CheckedFilledDesc.Parse(r)
 }
 
-// WithCheckedFilledHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithCheckedFilledHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithCheckedFilledHooks(h CheckedFilledHooks) CheckedFilledOption {
 	return runtime.HooksOf[CheckedFilledHookFuncs](h, CheckedFilledHooks.LoadCheckedFilled, CheckedFilledHooks.ApplyCheckedFilled)
 }
@@ -2620,7 +2620,7 @@ func ParseCheckedHalt(r runtime.RawEntry) (CheckedHaltEvent, *runtime.Rejection)
 	return CheckedHaltDesc.Parse(r)
 }
 
-// WithCheckedHaltHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithCheckedHaltHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithCheckedHaltHooks(h CheckedHaltHooks) CheckedHaltOption {
 	return runtime.HooksOf[CheckedHaltHookFuncs](h, CheckedHaltHooks.LoadCheckedHalt, CheckedHaltHooks.ApplyCheckedHalt)
 }

@@ -40,9 +40,9 @@ type (
 	StepOnePrefix = runtime.Prefix[StepOneKey]
 	// StepOneOption configures the table for a program that uses package runtime directly.
 	StepOneOption = runtime.TableOption
-	// StepOneHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedStepOneHooks, or use StepOneHookFuncs.
+	// StepOneHooks is for WithStepOneHooks; see also fold.Follow. Embed UnimplementedStepOneHooks, or use StepOneHookFuncs.
 	StepOneHooks interface {
-		LoadStepOne(context.Context, StepOneRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadStepOne(context.Context, StepOneRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyStepOne(context.Context, []StepOneEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedStepOneHooks()
 	}
@@ -77,9 +77,9 @@ type (
 	StepTwoPrefix = runtime.Prefix[StepTwoKey]
 	// StepTwoOption configures the table for a program that uses package runtime directly.
 	StepTwoOption = runtime.TableOption
-	// StepTwoHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedStepTwoHooks, or use StepTwoHookFuncs.
+	// StepTwoHooks is for WithStepTwoHooks; see also fold.Follow. Embed UnimplementedStepTwoHooks, or use StepTwoHookFuncs.
 	StepTwoHooks interface {
-		LoadStepTwo(context.Context, StepTwoRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadStepTwo(context.Context, StepTwoRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyStepTwo(context.Context, []StepTwoEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedStepTwoHooks()
 	}
@@ -114,9 +114,9 @@ type (
 	StepThreePrefix = runtime.Prefix[StepThreeKey]
 	// StepThreeOption configures the table for a program that uses package runtime directly.
 	StepThreeOption = runtime.TableOption
-	// StepThreeHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedStepThreeHooks, or use StepThreeHookFuncs.
+	// StepThreeHooks is for WithStepThreeHooks; see also fold.Follow. Embed UnimplementedStepThreeHooks, or use StepThreeHookFuncs.
 	StepThreeHooks interface {
-		LoadStepThree(context.Context, StepThreeRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadStepThree(context.Context, StepThreeRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyStepThree(context.Context, []StepThreeEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedStepThreeHooks()
 	}
@@ -151,9 +151,9 @@ type (
 	StepFourPrefix = runtime.Prefix[StepFourKey]
 	// StepFourOption configures the table for a program that uses package runtime directly.
 	StepFourOption = runtime.TableOption
-	// StepFourHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedStepFourHooks, or use StepFourHookFuncs.
+	// StepFourHooks is for WithStepFourHooks; see also fold.Follow. Embed UnimplementedStepFourHooks, or use StepFourHookFuncs.
 	StepFourHooks interface {
-		LoadStepFour(context.Context, StepFourRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadStepFour(context.Context, StepFourRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyStepFour(context.Context, []StepFourEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedStepFourHooks()
 	}
@@ -307,7 +307,7 @@ func NewStepOneWriter(b runtime.Bucket, opts ...runtime.WriterOption) StepOneWri
 // ParseStepOne parses one entry of the bucket. It needs no fold.
 func ParseStepOne(r runtime.RawEntry) (StepOneEvent, *runtime.Rejection) { return StepOneDesc.Parse(r) }
 
-// WithStepOneHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithStepOneHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithStepOneHooks(h StepOneHooks) StepOneOption {
 	return runtime.HooksOf[StepOneHookFuncs](h, StepOneHooks.LoadStepOne, StepOneHooks.ApplyStepOne)
 }
@@ -463,7 +463,7 @@ func NewStepTwoWriter(b runtime.Bucket, opts ...runtime.WriterOption) StepTwoWri
 // ParseStepTwo parses one entry of the bucket. It needs no fold.
 func ParseStepTwo(r runtime.RawEntry) (StepTwoEvent, *runtime.Rejection) { return StepTwoDesc.Parse(r) }
 
-// WithStepTwoHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithStepTwoHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithStepTwoHooks(h StepTwoHooks) StepTwoOption {
 	return runtime.HooksOf[StepTwoHookFuncs](h, StepTwoHooks.LoadStepTwo, StepTwoHooks.ApplyStepTwo)
 }
@@ -623,7 +623,7 @@ func ParseStepThree(r runtime.RawEntry) (StepThreeEvent, *runtime.Rejection) {
 	return StepThreeDesc.Parse(r)
 }
 
-// WithStepThreeHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithStepThreeHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithStepThreeHooks(h StepThreeHooks) StepThreeOption {
 	return runtime.HooksOf[StepThreeHookFuncs](h, StepThreeHooks.LoadStepThree, StepThreeHooks.ApplyStepThree)
 }
@@ -785,7 +785,7 @@ func ParseStepFour(r runtime.RawEntry) (StepFourEvent, *runtime.Rejection) {
 	return StepFourDesc.Parse(r)
 }
 
-// WithStepFourHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithStepFourHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithStepFourHooks(h StepFourHooks) StepFourOption {
 	return runtime.HooksOf[StepFourHookFuncs](h, StepFourHooks.LoadStepFour, StepFourHooks.ApplyStepFour)
 }

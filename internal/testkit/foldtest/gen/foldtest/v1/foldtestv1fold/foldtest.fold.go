@@ -41,9 +41,9 @@ type (
 	RoutePrefix = runtime.Prefix[RouteKey]
 	// RouteOption configures the table for a program that uses package runtime directly.
 	RouteOption = runtime.TableOption
-	// RouteHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRouteHooks, or use RouteHookFuncs.
+	// RouteHooks is for WithRouteHooks; see also fold.Follow. Embed UnimplementedRouteHooks, or use RouteHookFuncs.
 	RouteHooks interface {
-		LoadRoute(context.Context, RouteRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadRoute(context.Context, RouteRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyRoute(context.Context, []RouteEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedRouteHooks()
 	}
@@ -79,9 +79,9 @@ type (
 	RouteMetaPrefix = runtime.Prefix[RouteMetaKey]
 	// RouteMetaOption configures the table for a program that uses package runtime directly.
 	RouteMetaOption = runtime.TableOption
-	// RouteMetaHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRouteMetaHooks, or use RouteMetaHookFuncs.
+	// RouteMetaHooks is for WithRouteMetaHooks; see also fold.Follow. Embed UnimplementedRouteMetaHooks, or use RouteMetaHookFuncs.
 	RouteMetaHooks interface {
-		LoadRouteMeta(context.Context, RouteMetaRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadRouteMeta(context.Context, RouteMetaRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyRouteMeta(context.Context, []RouteMetaEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedRouteMetaHooks()
 	}
@@ -117,9 +117,9 @@ type (
 	SettingsPrefix = runtime.Prefix[SettingsKey]
 	// SettingsOption configures the table for a program that uses package runtime directly.
 	SettingsOption = runtime.TableOption
-	// SettingsHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedSettingsHooks, or use SettingsHookFuncs.
+	// SettingsHooks is for WithSettingsHooks; see also fold.Follow. Embed UnimplementedSettingsHooks, or use SettingsHookFuncs.
 	SettingsHooks interface {
-		LoadSettings(context.Context, SettingsRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadSettings(context.Context, SettingsRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplySettings(context.Context, []SettingsEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedSettingsHooks()
 	}
@@ -158,9 +158,9 @@ type (
 	SessionPrefix = runtime.Prefix[SessionKey]
 	// SessionOption configures the table for a program that uses package runtime directly.
 	SessionOption = runtime.TableOption
-	// SessionHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedSessionHooks, or use SessionHookFuncs.
+	// SessionHooks is for WithSessionHooks; see also fold.Follow. Embed UnimplementedSessionHooks, or use SessionHookFuncs.
 	SessionHooks interface {
-		LoadSession(context.Context, SessionRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadSession(context.Context, SessionRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplySession(context.Context, []SessionEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedSessionHooks()
 	}
@@ -196,9 +196,9 @@ type (
 	DroppedPrefix = runtime.Prefix[DroppedKey]
 	// DroppedOption configures the table for a program that uses package runtime directly.
 	DroppedOption = runtime.TableOption
-	// DroppedHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedDroppedHooks, or use DroppedHookFuncs.
+	// DroppedHooks is for WithDroppedHooks; see also fold.Follow. Embed UnimplementedDroppedHooks, or use DroppedHookFuncs.
 	DroppedHooks interface {
-		LoadDropped(context.Context, DroppedRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadDropped(context.Context, DroppedRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyDropped(context.Context, []DroppedEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedDroppedHooks()
 	}
@@ -234,9 +234,9 @@ type (
 	HaltedPrefix = runtime.Prefix[HaltedKey]
 	// HaltedOption configures the table for a program that uses package runtime directly.
 	HaltedOption = runtime.TableOption
-	// HaltedHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedHaltedHooks, or use HaltedHookFuncs.
+	// HaltedHooks is for WithHaltedHooks; see also fold.Follow. Embed UnimplementedHaltedHooks, or use HaltedHookFuncs.
 	HaltedHooks interface {
-		LoadHalted(context.Context, HaltedRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadHalted(context.Context, HaltedRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyHalted(context.Context, []HaltedEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedHaltedHooks()
 	}
@@ -272,9 +272,9 @@ type (
 	DocPrefix = runtime.Prefix[DocKey]
 	// DocOption configures the table for a program that uses package runtime directly.
 	DocOption = runtime.TableOption
-	// DocHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedDocHooks, or use DocHookFuncs.
+	// DocHooks is for WithDocHooks; see also fold.Follow. Embed UnimplementedDocHooks, or use DocHookFuncs.
 	DocHooks interface {
-		LoadDoc(context.Context, DocRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadDoc(context.Context, DocRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyDoc(context.Context, []DocEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedDocHooks()
 	}
@@ -310,9 +310,9 @@ type (
 	UnsetPrefix = runtime.Prefix[UnsetKey]
 	// UnsetOption configures the table for a program that uses package runtime directly.
 	UnsetOption = runtime.TableOption
-	// UnsetHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedUnsetHooks, or use UnsetHookFuncs.
+	// UnsetHooks is for WithUnsetHooks; see also fold.Follow. Embed UnimplementedUnsetHooks, or use UnsetHookFuncs.
 	UnsetHooks interface {
-		LoadUnset(context.Context, UnsetRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadUnset(context.Context, UnsetRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyUnset(context.Context, []UnsetEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedUnsetHooks()
 	}
@@ -348,9 +348,9 @@ type (
 	ForeignPrefix = runtime.Prefix[ForeignKey]
 	// ForeignOption configures the table for a program that uses package runtime directly.
 	ForeignOption = runtime.TableOption
-	// ForeignHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedForeignHooks, or use ForeignHookFuncs.
+	// ForeignHooks is for WithForeignHooks; see also fold.Follow. Embed UnimplementedForeignHooks, or use ForeignHookFuncs.
 	ForeignHooks interface {
-		LoadForeign(context.Context, ForeignRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadForeign(context.Context, ForeignRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyForeign(context.Context, []ForeignEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedForeignHooks()
 	}
@@ -386,9 +386,9 @@ type (
 	OverlappingPrefix = runtime.Prefix[OverlappingKey]
 	// OverlappingOption configures the table for a program that uses package runtime directly.
 	OverlappingOption = runtime.TableOption
-	// OverlappingHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedOverlappingHooks, or use OverlappingHookFuncs.
+	// OverlappingHooks is for WithOverlappingHooks; see also fold.Follow. Embed UnimplementedOverlappingHooks, or use OverlappingHookFuncs.
 	OverlappingHooks interface {
-		LoadOverlapping(context.Context, OverlappingRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadOverlapping(context.Context, OverlappingRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyOverlapping(context.Context, []OverlappingEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedOverlappingHooks()
 	}
@@ -565,7 +565,7 @@ func NewRouteWriter(b runtime.Bucket, opts ...runtime.WriterOption) RouteWriter 
 // ParseRoute parses one entry of the bucket. It needs no fold.
 func ParseRoute(r runtime.RawEntry) (RouteEvent, *runtime.Rejection) { return RouteDesc.Parse(r) }
 
-// WithRouteHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithRouteHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithRouteHooks(h RouteHooks) RouteOption {
 	return runtime.HooksOf[RouteHookFuncs](h, RouteHooks.LoadRoute, RouteHooks.ApplyRoute)
 }
@@ -732,7 +732,7 @@ func ParseRouteMeta(r runtime.RawEntry) (RouteMetaEvent, *runtime.Rejection) {
 	return RouteMetaDesc.Parse(r)
 }
 
-// WithRouteMetaHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithRouteMetaHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithRouteMetaHooks(h RouteMetaHooks) RouteMetaOption {
 	return runtime.HooksOf[RouteMetaHookFuncs](h, RouteMetaHooks.LoadRouteMeta, RouteMetaHooks.ApplyRouteMeta)
 }
@@ -894,7 +894,7 @@ func ParseSettings(r runtime.RawEntry) (SettingsEvent, *runtime.Rejection) {
 	return SettingsDesc.Parse(r)
 }
 
-// WithSettingsHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithSettingsHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithSettingsHooks(h SettingsHooks) SettingsOption {
 	return runtime.HooksOf[SettingsHookFuncs](h, SettingsHooks.LoadSettings, SettingsHooks.ApplySettings)
 }
@@ -1057,7 +1057,7 @@ func NewSessionWriter(b runtime.Bucket, opts ...runtime.WriterOption) SessionWri
 // ParseSession parses one entry of the bucket. It needs no fold.
 func ParseSession(r runtime.RawEntry) (SessionEvent, *runtime.Rejection) { return SessionDesc.Parse(r) }
 
-// WithSessionHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithSessionHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithSessionHooks(h SessionHooks) SessionOption {
 	return runtime.HooksOf[SessionHookFuncs](h, SessionHooks.LoadSession, SessionHooks.ApplySession)
 }
@@ -1215,7 +1215,7 @@ func NewDroppedWriter(b runtime.Bucket, opts ...runtime.WriterOption) DroppedWri
 // ParseDropped parses one entry of the bucket. It needs no fold.
 func ParseDropped(r runtime.RawEntry) (DroppedEvent, *runtime.Rejection) { return DroppedDesc.Parse(r) }
 
-// WithDroppedHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithDroppedHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithDroppedHooks(h DroppedHooks) DroppedOption {
 	return runtime.HooksOf[DroppedHookFuncs](h, DroppedHooks.LoadDropped, DroppedHooks.ApplyDropped)
 }
@@ -1371,7 +1371,7 @@ func NewHaltedWriter(b runtime.Bucket, opts ...runtime.WriterOption) HaltedWrite
 // ParseHalted parses one entry of the bucket. It needs no fold.
 func ParseHalted(r runtime.RawEntry) (HaltedEvent, *runtime.Rejection) { return HaltedDesc.Parse(r) }
 
-// WithHaltedHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithHaltedHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithHaltedHooks(h HaltedHooks) HaltedOption {
 	return runtime.HooksOf[HaltedHookFuncs](h, HaltedHooks.LoadHalted, HaltedHooks.ApplyHalted)
 }
@@ -1533,7 +1533,7 @@ func NewDocWriter(b runtime.Bucket, opts ...runtime.WriterOption) DocWriter {
 // ParseDoc parses one entry of the bucket. It needs no fold.
 func ParseDoc(r runtime.RawEntry) (DocEvent, *runtime.Rejection) { return DocDesc.Parse(r) }
 
-// WithDocHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithDocHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithDocHooks(h DocHooks) DocOption {
 	return runtime.HooksOf[DocHookFuncs](h, DocHooks.LoadDoc, DocHooks.ApplyDoc)
 }
@@ -1690,7 +1690,7 @@ func NewUnsetWriter(b runtime.Bucket, opts ...runtime.WriterOption) UnsetWriter 
 // ParseUnset parses one entry of the bucket. It needs no fold.
 func ParseUnset(r runtime.RawEntry) (UnsetEvent, *runtime.Rejection) { return UnsetDesc.Parse(r) }
 
-// WithUnsetHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithUnsetHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithUnsetHooks(h UnsetHooks) UnsetOption {
 	return runtime.HooksOf[UnsetHookFuncs](h, UnsetHooks.LoadUnset, UnsetHooks.ApplyUnset)
 }
@@ -1848,7 +1848,7 @@ func NewForeignWriter(b runtime.Bucket, opts ...runtime.WriterOption) ForeignWri
 // ParseForeign parses one entry of the bucket. It needs no fold.
 func ParseForeign(r runtime.RawEntry) (ForeignEvent, *runtime.Rejection) { return ForeignDesc.Parse(r) }
 
-// WithForeignHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithForeignHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithForeignHooks(h ForeignHooks) ForeignOption {
 	return runtime.HooksOf[ForeignHookFuncs](h, ForeignHooks.LoadForeign, ForeignHooks.ApplyForeign)
 }
@@ -2015,7 +2015,7 @@ func ParseOverlapping(r runtime.RawEntry) (OverlappingEvent, *runtime.Rejection)
 	return OverlappingDesc.Parse(r)
 }
 
-// WithOverlappingHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithOverlappingHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithOverlappingHooks(h OverlappingHooks) OverlappingOption {
 	return runtime.HooksOf[OverlappingHookFuncs](h, OverlappingHooks.LoadOverlapping, OverlappingHooks.ApplyOverlapping)
 }

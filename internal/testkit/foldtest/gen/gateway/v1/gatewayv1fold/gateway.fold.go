@@ -41,9 +41,9 @@ type (
 	RulePrefix = runtime.Prefix[RuleKey]
 	// RuleOption configures the table for a program that uses package runtime directly.
 	RuleOption = runtime.TableOption
-	// RuleHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRuleHooks, or use RuleHookFuncs.
+	// RuleHooks is for WithRuleHooks; see also fold.Follow. Embed UnimplementedRuleHooks, or use RuleHookFuncs.
 	RuleHooks interface {
-		LoadRule(context.Context, RuleRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadRule(context.Context, RuleRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyRule(context.Context, []RuleEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedRuleHooks()
 	}
@@ -79,9 +79,9 @@ type (
 	TunnelPrefix = runtime.Prefix[TunnelKey]
 	// TunnelOption configures the table for a program that uses package runtime directly.
 	TunnelOption = runtime.TableOption
-	// TunnelHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedTunnelHooks, or use TunnelHookFuncs.
+	// TunnelHooks is for WithTunnelHooks; see also fold.Follow. Embed UnimplementedTunnelHooks, or use TunnelHookFuncs.
 	TunnelHooks interface {
-		LoadTunnel(context.Context, TunnelRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadTunnel(context.Context, TunnelRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyTunnel(context.Context, []TunnelEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedTunnelHooks()
 	}
@@ -117,9 +117,9 @@ type (
 	ClaimPrefix = runtime.Prefix[ClaimKey]
 	// ClaimOption configures the table for a program that uses package runtime directly.
 	ClaimOption = runtime.TableOption
-	// ClaimHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedClaimHooks, or use ClaimHookFuncs.
+	// ClaimHooks is for WithClaimHooks; see also fold.Follow. Embed UnimplementedClaimHooks, or use ClaimHookFuncs.
 	ClaimHooks interface {
-		LoadClaim(context.Context, ClaimRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadClaim(context.Context, ClaimRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyClaim(context.Context, []ClaimEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedClaimHooks()
 	}
@@ -275,7 +275,7 @@ func NewRuleWriter(b runtime.Bucket, opts ...runtime.WriterOption) RuleWriter {
 // ParseRule parses one entry of the bucket. It needs no fold.
 func ParseRule(r runtime.RawEntry) (RuleEvent, *runtime.Rejection) { return RuleDesc.Parse(r) }
 
-// WithRuleHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithRuleHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithRuleHooks(h RuleHooks) RuleOption {
 	return runtime.HooksOf[RuleHookFuncs](h, RuleHooks.LoadRule, RuleHooks.ApplyRule)
 }
@@ -436,7 +436,7 @@ func NewTunnelWriter(b runtime.Bucket, opts ...runtime.WriterOption) TunnelWrite
 // ParseTunnel parses one entry of the bucket. It needs no fold.
 func ParseTunnel(r runtime.RawEntry) (TunnelEvent, *runtime.Rejection) { return TunnelDesc.Parse(r) }
 
-// WithTunnelHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithTunnelHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithTunnelHooks(h TunnelHooks) TunnelOption {
 	return runtime.HooksOf[TunnelHookFuncs](h, TunnelHooks.LoadTunnel, TunnelHooks.ApplyTunnel)
 }
@@ -592,7 +592,7 @@ func NewClaimWriter(b runtime.Bucket, opts ...runtime.WriterOption) ClaimWriter 
 // ParseClaim parses one entry of the bucket. It needs no fold.
 func ParseClaim(r runtime.RawEntry) (ClaimEvent, *runtime.Rejection) { return ClaimDesc.Parse(r) }
 
-// WithClaimHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithClaimHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithClaimHooks(h ClaimHooks) ClaimOption {
 	return runtime.HooksOf[ClaimHookFuncs](h, ClaimHooks.LoadClaim, ClaimHooks.ApplyClaim)
 }

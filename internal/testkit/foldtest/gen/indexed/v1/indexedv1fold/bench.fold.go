@@ -40,9 +40,9 @@ type (
 	RouteOnePrefix = runtime.Prefix[RouteOneKey]
 	// RouteOneOption configures the table for a program that uses package runtime directly.
 	RouteOneOption = runtime.TableOption
-	// RouteOneHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRouteOneHooks, or use RouteOneHookFuncs.
+	// RouteOneHooks is for WithRouteOneHooks; see also fold.Follow. Embed UnimplementedRouteOneHooks, or use RouteOneHookFuncs.
 	RouteOneHooks interface {
-		LoadRouteOne(context.Context, RouteOneRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadRouteOne(context.Context, RouteOneRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyRouteOne(context.Context, []RouteOneEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedRouteOneHooks()
 	}
@@ -77,9 +77,9 @@ type (
 	RouteThreePrefix = runtime.Prefix[RouteThreeKey]
 	// RouteThreeOption configures the table for a program that uses package runtime directly.
 	RouteThreeOption = runtime.TableOption
-	// RouteThreeHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRouteThreeHooks, or use RouteThreeHookFuncs.
+	// RouteThreeHooks is for WithRouteThreeHooks; see also fold.Follow. Embed UnimplementedRouteThreeHooks, or use RouteThreeHookFuncs.
 	RouteThreeHooks interface {
-		LoadRouteThree(context.Context, RouteThreeRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadRouteThree(context.Context, RouteThreeRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyRouteThree(context.Context, []RouteThreeEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedRouteThreeHooks()
 	}
@@ -253,7 +253,7 @@ func ParseRouteOne(r runtime.RawEntry) (RouteOneEvent, *runtime.Rejection) {
 	return RouteOneDesc.Parse(r)
 }
 
-// WithRouteOneHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithRouteOneHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithRouteOneHooks(h RouteOneHooks) RouteOneOption {
 	return runtime.HooksOf[RouteOneHookFuncs](h, RouteOneHooks.LoadRouteOne, RouteOneHooks.ApplyRouteOne)
 }
@@ -479,7 +479,7 @@ func ParseRouteThree(r runtime.RawEntry) (RouteThreeEvent, *runtime.Rejection) {
 	return RouteThreeDesc.Parse(r)
 }
 
-// WithRouteThreeHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithRouteThreeHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithRouteThreeHooks(h RouteThreeHooks) RouteThreeOption {
 	return runtime.HooksOf[RouteThreeHookFuncs](h, RouteThreeHooks.LoadRouteThree, RouteThreeHooks.ApplyRouteThree)
 }

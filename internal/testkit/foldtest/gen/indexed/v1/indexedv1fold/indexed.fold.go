@@ -41,9 +41,9 @@ type (
 	HostPrefix = runtime.Prefix[HostKey]
 	// HostOption configures the table for a program that uses package runtime directly.
 	HostOption = runtime.TableOption
-	// HostHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedHostHooks, or use HostHookFuncs.
+	// HostHooks is for WithHostHooks; see also fold.Follow. Embed UnimplementedHostHooks, or use HostHookFuncs.
 	HostHooks interface {
-		LoadHost(context.Context, HostRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadHost(context.Context, HostRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyHost(context.Context, []HostEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedHostHooks()
 	}
@@ -79,9 +79,9 @@ type (
 	HostNotePrefix = runtime.Prefix[HostNoteKey]
 	// HostNoteOption configures the table for a program that uses package runtime directly.
 	HostNoteOption = runtime.TableOption
-	// HostNoteHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedHostNoteHooks, or use HostNoteHookFuncs.
+	// HostNoteHooks is for WithHostNoteHooks; see also fold.Follow. Embed UnimplementedHostNoteHooks, or use HostNoteHookFuncs.
 	HostNoteHooks interface {
-		LoadHostNote(context.Context, HostNoteRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadHostNote(context.Context, HostNoteRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyHostNote(context.Context, []HostNoteEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedHostNoteHooks()
 	}
@@ -117,9 +117,9 @@ type (
 	TaggedPrefix = runtime.Prefix[TaggedKey]
 	// TaggedOption configures the table for a program that uses package runtime directly.
 	TaggedOption = runtime.TableOption
-	// TaggedHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedTaggedHooks, or use TaggedHookFuncs.
+	// TaggedHooks is for WithTaggedHooks; see also fold.Follow. Embed UnimplementedTaggedHooks, or use TaggedHookFuncs.
 	TaggedHooks interface {
-		LoadTagged(context.Context, TaggedRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadTagged(context.Context, TaggedRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyTagged(context.Context, []TaggedEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedTaggedHooks()
 	}
@@ -159,9 +159,9 @@ type (
 	LeasePrefix = runtime.Prefix[LeaseKey]
 	// LeaseOption configures the table for a program that uses package runtime directly.
 	LeaseOption = runtime.TableOption
-	// LeaseHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedLeaseHooks, or use LeaseHookFuncs.
+	// LeaseHooks is for WithLeaseHooks; see also fold.Follow. Embed UnimplementedLeaseHooks, or use LeaseHookFuncs.
 	LeaseHooks interface {
-		LoadLease(context.Context, LeaseRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadLease(context.Context, LeaseRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyLease(context.Context, []LeaseEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedLeaseHooks()
 	}
@@ -197,9 +197,9 @@ type (
 	ModePrefix = runtime.Prefix[ModeKey]
 	// ModeOption configures the table for a program that uses package runtime directly.
 	ModeOption = runtime.TableOption
-	// ModeHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedModeHooks, or use ModeHookFuncs.
+	// ModeHooks is for WithModeHooks; see also fold.Follow. Embed UnimplementedModeHooks, or use ModeHookFuncs.
 	ModeHooks interface {
-		LoadMode(context.Context, ModeRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadMode(context.Context, ModeRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyMode(context.Context, []ModeEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedModeHooks()
 	}
@@ -235,9 +235,9 @@ type (
 	PlainPrefix = runtime.Prefix[PlainKey]
 	// PlainOption configures the table for a program that uses package runtime directly.
 	PlainOption = runtime.TableOption
-	// PlainHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedPlainHooks, or use PlainHookFuncs.
+	// PlainHooks is for WithPlainHooks; see also fold.Follow. Embed UnimplementedPlainHooks, or use PlainHookFuncs.
 	PlainHooks interface {
-		LoadPlain(context.Context, PlainRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadPlain(context.Context, PlainRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyPlain(context.Context, []PlainEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedPlainHooks()
 	}
@@ -273,9 +273,9 @@ type (
 	DocPrefix = runtime.Prefix[DocKey]
 	// DocOption configures the table for a program that uses package runtime directly.
 	DocOption = runtime.TableOption
-	// DocHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedDocHooks, or use DocHookFuncs.
+	// DocHooks is for WithDocHooks; see also fold.Follow. Embed UnimplementedDocHooks, or use DocHookFuncs.
 	DocHooks interface {
-		LoadDoc(context.Context, DocRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadDoc(context.Context, DocRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyDoc(context.Context, []DocEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedDocHooks()
 	}
@@ -311,9 +311,9 @@ type (
 	BlobPrefix = runtime.Prefix[BlobKey]
 	// BlobOption configures the table for a program that uses package runtime directly.
 	BlobOption = runtime.TableOption
-	// BlobHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedBlobHooks, or use BlobHookFuncs.
+	// BlobHooks is for WithBlobHooks; see also fold.Follow. Embed UnimplementedBlobHooks, or use BlobHookFuncs.
 	BlobHooks interface {
-		LoadBlob(context.Context, BlobRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadBlob(context.Context, BlobRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyBlob(context.Context, []BlobEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedBlobHooks()
 	}
@@ -599,7 +599,7 @@ func NewHostWriter(b runtime.Bucket, opts ...runtime.WriterOption) HostWriter {
 // ParseHost parses one entry of the bucket. It needs no fold.
 func ParseHost(r runtime.RawEntry) (HostEvent, *runtime.Rejection) { return HostDesc.Parse(r) }
 
-// WithHostHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithHostHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithHostHooks(h HostHooks) HostOption {
 	return runtime.HooksOf[HostHookFuncs](h, HostHooks.LoadHost, HostHooks.ApplyHost)
 }
@@ -781,7 +781,7 @@ func ParseHostNote(r runtime.RawEntry) (HostNoteEvent, *runtime.Rejection) {
 	return HostNoteDesc.Parse(r)
 }
 
-// WithHostNoteHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithHostNoteHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithHostNoteHooks(h HostNoteHooks) HostNoteOption {
 	return runtime.HooksOf[HostNoteHookFuncs](h, HostNoteHooks.LoadHostNote, HostNoteHooks.ApplyHostNote)
 }
@@ -977,7 +977,7 @@ func NewTaggedWriter(b runtime.Bucket, opts ...runtime.WriterOption) TaggedWrite
 // ParseTagged parses one entry of the bucket. It needs no fold.
 func ParseTagged(r runtime.RawEntry) (TaggedEvent, *runtime.Rejection) { return TaggedDesc.Parse(r) }
 
-// WithTaggedHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithTaggedHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithTaggedHooks(h TaggedHooks) TaggedOption {
 	return runtime.HooksOf[TaggedHookFuncs](h, TaggedHooks.LoadTagged, TaggedHooks.ApplyTagged)
 }
@@ -1205,7 +1205,7 @@ func NewLeaseWriter(b runtime.Bucket, opts ...runtime.WriterOption) LeaseWriter 
 // ParseLease parses one entry of the bucket. It needs no fold.
 func ParseLease(r runtime.RawEntry) (LeaseEvent, *runtime.Rejection) { return LeaseDesc.Parse(r) }
 
-// WithLeaseHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithLeaseHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithLeaseHooks(h LeaseHooks) LeaseOption {
 	return runtime.HooksOf[LeaseHookFuncs](h, LeaseHooks.LoadLease, LeaseHooks.ApplyLease)
 }
@@ -1380,7 +1380,7 @@ func NewModeWriter(b runtime.Bucket, opts ...runtime.WriterOption) ModeWriter {
 // ParseMode parses one entry of the bucket. It needs no fold.
 func ParseMode(r runtime.RawEntry) (ModeEvent, *runtime.Rejection) { return ModeDesc.Parse(r) }
 
-// WithModeHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithModeHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithModeHooks(h ModeHooks) ModeOption {
 	return runtime.HooksOf[ModeHookFuncs](h, ModeHooks.LoadMode, ModeHooks.ApplyMode)
 }
@@ -1536,7 +1536,7 @@ func NewPlainWriter(b runtime.Bucket, opts ...runtime.WriterOption) PlainWriter 
 // ParsePlain parses one entry of the bucket. It needs no fold.
 func ParsePlain(r runtime.RawEntry) (PlainEvent, *runtime.Rejection) { return PlainDesc.Parse(r) }
 
-// WithPlainHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithPlainHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithPlainHooks(h PlainHooks) PlainOption {
 	return runtime.HooksOf[PlainHookFuncs](h, PlainHooks.LoadPlain, PlainHooks.ApplyPlain)
 }
@@ -1728,7 +1728,7 @@ func NewDocWriter(b runtime.Bucket, opts ...runtime.WriterOption) DocWriter {
 // ParseDoc parses one entry of the bucket. It needs no fold.
 func ParseDoc(r runtime.RawEntry) (DocEvent, *runtime.Rejection) { return DocDesc.Parse(r) }
 
-// WithDocHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithDocHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithDocHooks(h DocHooks) DocOption {
 	return runtime.HooksOf[DocHookFuncs](h, DocHooks.LoadDoc, DocHooks.ApplyDoc)
 }
@@ -1892,7 +1892,7 @@ func NewBlobWriter(b runtime.Bucket, opts ...runtime.WriterOption) BlobWriter {
 // ParseBlob parses one entry of the bucket. It needs no fold.
 func ParseBlob(r runtime.RawEntry) (BlobEvent, *runtime.Rejection) { return BlobDesc.Parse(r) }
 
-// WithBlobHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithBlobHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithBlobHooks(h BlobHooks) BlobOption {
 	return runtime.HooksOf[BlobHookFuncs](h, BlobHooks.LoadBlob, BlobHooks.ApplyBlob)
 }

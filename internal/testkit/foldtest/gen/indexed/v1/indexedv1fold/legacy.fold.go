@@ -41,9 +41,9 @@ type (
 	LegacyPrefix = runtime.Prefix[LegacyKey]
 	// LegacyOption configures the table for a program that uses package runtime directly.
 	LegacyOption = runtime.TableOption
-	// LegacyHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedLegacyHooks, or use LegacyHookFuncs.
+	// LegacyHooks is for WithLegacyHooks; see also fold.Follow. Embed UnimplementedLegacyHooks, or use LegacyHookFuncs.
 	LegacyHooks interface {
-		LoadLegacy(context.Context, LegacyRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadLegacy(context.Context, LegacyRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyLegacy(context.Context, []LegacyEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedLegacyHooks()
 	}
@@ -241,7 +241,7 @@ func NewLegacyWriter(b runtime.Bucket, opts ...runtime.WriterOption) LegacyWrite
 // ParseLegacy parses one entry of the bucket. It needs no fold.
 func ParseLegacy(r runtime.RawEntry) (LegacyEvent, *runtime.Rejection) { return LegacyDesc.Parse(r) }
 
-// WithLegacyHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithLegacyHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithLegacyHooks(h LegacyHooks) LegacyOption {
 	return runtime.HooksOf[LegacyHookFuncs](h, LegacyHooks.LoadLegacy, LegacyHooks.ApplyLegacy)
 }

@@ -41,9 +41,9 @@ type (
 	TextsPrefix = runtime.Prefix[TextsKey]
 	// TextsOption configures the table for a program that uses package runtime directly.
 	TextsOption = runtime.TableOption
-	// TextsHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedTextsHooks, or use TextsHookFuncs.
+	// TextsHooks is for WithTextsHooks; see also fold.Follow. Embed UnimplementedTextsHooks, or use TextsHookFuncs.
 	TextsHooks interface {
-		LoadTexts(context.Context, TextsRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadTexts(context.Context, TextsRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyTexts(context.Context, []TextsEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedTextsHooks()
 	}
@@ -79,9 +79,9 @@ type (
 	FilledTextsPrefix = runtime.Prefix[FilledTextsKey]
 	// FilledTextsOption configures the table for a program that uses package runtime directly.
 	FilledTextsOption = runtime.TableOption
-	// FilledTextsHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedFilledTextsHooks, or use FilledTextsHookFuncs.
+	// FilledTextsHooks is for WithFilledTextsHooks; see also fold.Follow. Embed UnimplementedFilledTextsHooks, or use FilledTextsHookFuncs.
 	FilledTextsHooks interface {
-		LoadFilledTexts(context.Context, FilledTextsRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadFilledTexts(context.Context, FilledTextsRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyFilledTexts(context.Context, []FilledTextsEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedFilledTextsHooks()
 	}
@@ -117,9 +117,9 @@ type (
 	FilledHexPrefix = runtime.Prefix[FilledHexKey]
 	// FilledHexOption configures the table for a program that uses package runtime directly.
 	FilledHexOption = runtime.TableOption
-	// FilledHexHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedFilledHexHooks, or use FilledHexHookFuncs.
+	// FilledHexHooks is for WithFilledHexHooks; see also fold.Follow. Embed UnimplementedFilledHexHooks, or use FilledHexHookFuncs.
 	FilledHexHooks interface {
-		LoadFilledHex(context.Context, FilledHexRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadFilledHex(context.Context, FilledHexRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyFilledHex(context.Context, []FilledHexEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedFilledHexHooks()
 	}
@@ -164,9 +164,9 @@ type (
 	NumbersPrefix = runtime.Prefix[NumbersKey]
 	// NumbersOption configures the table for a program that uses package runtime directly.
 	NumbersOption = runtime.TableOption
-	// NumbersHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedNumbersHooks, or use NumbersHookFuncs.
+	// NumbersHooks is for WithNumbersHooks; see also fold.Follow. Embed UnimplementedNumbersHooks, or use NumbersHookFuncs.
 	NumbersHooks interface {
-		LoadNumbers(context.Context, NumbersRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadNumbers(context.Context, NumbersRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyNumbers(context.Context, []NumbersEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedNumbersHooks()
 	}
@@ -363,7 +363,7 @@ func NewTextsWriter(b runtime.Bucket, opts ...runtime.WriterOption) TextsWriter 
 // ParseTexts parses one entry of the bucket. It needs no fold.
 func ParseTexts(r runtime.RawEntry) (TextsEvent, *runtime.Rejection) { return TextsDesc.Parse(r) }
 
-// WithTextsHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithTextsHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithTextsHooks(h TextsHooks) TextsOption {
 	return runtime.HooksOf[TextsHookFuncs](h, TextsHooks.LoadTexts, TextsHooks.ApplyTexts)
 }
@@ -567,7 +567,7 @@ func ParseFilledTexts(r runtime.RawEntry) (FilledTextsEvent, *runtime.Rejection)
 	return FilledTextsDesc.Parse(r)
 }
 
-// WithFilledTextsHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithFilledTextsHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithFilledTextsHooks(h FilledTextsHooks) FilledTextsOption {
 	return runtime.HooksOf[FilledTextsHookFuncs](h, FilledTextsHooks.LoadFilledTexts, FilledTextsHooks.ApplyFilledTexts)
 }
@@ -731,7 +731,7 @@ func ParseFilledHex(r runtime.RawEntry) (FilledHexEvent, *runtime.Rejection) {
 	return FilledHexDesc.Parse(r)
 }
 
-// WithFilledHexHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithFilledHexHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithFilledHexHooks(h FilledHexHooks) FilledHexOption {
 	return runtime.HooksOf[FilledHexHookFuncs](h, FilledHexHooks.LoadFilledHex, FilledHexHooks.ApplyFilledHex)
 }
@@ -931,7 +931,7 @@ func NewNumbersWriter(b runtime.Bucket, opts ...runtime.WriterOption) NumbersWri
 // ParseNumbers parses one entry of the bucket. It needs no fold.
 func ParseNumbers(r runtime.RawEntry) (NumbersEvent, *runtime.Rejection) { return NumbersDesc.Parse(r) }
 
-// WithNumbersHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithNumbersHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithNumbersHooks(h NumbersHooks) NumbersOption {
 	return runtime.HooksOf[NumbersHookFuncs](h, NumbersHooks.LoadNumbers, NumbersHooks.ApplyNumbers)
 }

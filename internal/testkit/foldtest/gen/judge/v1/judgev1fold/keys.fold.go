@@ -45,9 +45,9 @@ type (
 	TimesPrefix = runtime.Prefix[TimesKey]
 	// TimesOption configures the table for a program that uses package runtime directly.
 	TimesOption = runtime.TableOption
-	// TimesHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedTimesHooks, or use TimesHookFuncs.
+	// TimesHooks is for WithTimesHooks; see also fold.Follow. Embed UnimplementedTimesHooks, or use TimesHookFuncs.
 	TimesHooks interface {
-		LoadTimes(context.Context, TimesRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadTimes(context.Context, TimesRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyTimes(context.Context, []TimesEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedTimesHooks()
 	}
@@ -83,9 +83,9 @@ type (
 	UuidsPrefix = runtime.Prefix[UuidsKey]
 	// UuidsOption configures the table for a program that uses package runtime directly.
 	UuidsOption = runtime.TableOption
-	// UuidsHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedUuidsHooks, or use UuidsHookFuncs.
+	// UuidsHooks is for WithUuidsHooks; see also fold.Follow. Embed UnimplementedUuidsHooks, or use UuidsHookFuncs.
 	UuidsHooks interface {
-		LoadUuids(context.Context, UuidsRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadUuids(context.Context, UuidsRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyUuids(context.Context, []UuidsEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedUuidsHooks()
 	}
@@ -128,9 +128,9 @@ type (
 	PlainPrefix = runtime.Prefix[PlainKey]
 	// PlainOption configures the table for a program that uses package runtime directly.
 	PlainOption = runtime.TableOption
-	// PlainHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedPlainHooks, or use PlainHookFuncs.
+	// PlainHooks is for WithPlainHooks; see also fold.Follow. Embed UnimplementedPlainHooks, or use PlainHookFuncs.
 	PlainHooks interface {
-		LoadPlain(context.Context, PlainRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadPlain(context.Context, PlainRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyPlain(context.Context, []PlainEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedPlainHooks()
 	}
@@ -172,9 +172,9 @@ type (
 	FilledKeysPrefix = runtime.Prefix[FilledKeysKey]
 	// FilledKeysOption configures the table for a program that uses package runtime directly.
 	FilledKeysOption = runtime.TableOption
-	// FilledKeysHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedFilledKeysHooks, or use FilledKeysHookFuncs.
+	// FilledKeysHooks is for WithFilledKeysHooks; see also fold.Follow. Embed UnimplementedFilledKeysHooks, or use FilledKeysHookFuncs.
 	FilledKeysHooks interface {
-		LoadFilledKeys(context.Context, FilledKeysRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadFilledKeys(context.Context, FilledKeysRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyFilledKeys(context.Context, []FilledKeysEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedFilledKeysHooks()
 	}
@@ -214,9 +214,9 @@ type (
 	LeasesPrefix = runtime.Prefix[LeasesKey]
 	// LeasesOption configures the table for a program that uses package runtime directly.
 	LeasesOption = runtime.TableOption
-	// LeasesHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedLeasesHooks, or use LeasesHookFuncs.
+	// LeasesHooks is for WithLeasesHooks; see also fold.Follow. Embed UnimplementedLeasesHooks, or use LeasesHookFuncs.
 	LeasesHooks interface {
-		LoadLeases(context.Context, LeasesRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadLeases(context.Context, LeasesRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyLeases(context.Context, []LeasesEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedLeasesHooks()
 	}
@@ -252,9 +252,9 @@ type (
 	FilledLeasesPrefix = runtime.Prefix[FilledLeasesKey]
 	// FilledLeasesOption configures the table for a program that uses package runtime directly.
 	FilledLeasesOption = runtime.TableOption
-	// FilledLeasesHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedFilledLeasesHooks, or use FilledLeasesHookFuncs.
+	// FilledLeasesHooks is for WithFilledLeasesHooks; see also fold.Follow. Embed UnimplementedFilledLeasesHooks, or use FilledLeasesHookFuncs.
 	FilledLeasesHooks interface {
-		LoadFilledLeases(context.Context, FilledLeasesRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadFilledLeases(context.Context, FilledLeasesRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyFilledLeases(context.Context, []FilledLeasesEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedFilledLeasesHooks()
 	}
@@ -290,9 +290,9 @@ type (
 	KeyOnlyPrefix = runtime.Prefix[KeyOnlyKey]
 	// KeyOnlyOption configures the table for a program that uses package runtime directly.
 	KeyOnlyOption = runtime.TableOption
-	// KeyOnlyHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedKeyOnlyHooks, or use KeyOnlyHookFuncs.
+	// KeyOnlyHooks is for WithKeyOnlyHooks; see also fold.Follow. Embed UnimplementedKeyOnlyHooks, or use KeyOnlyHookFuncs.
 	KeyOnlyHooks interface {
-		LoadKeyOnly(context.Context, KeyOnlyRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadKeyOnly(context.Context, KeyOnlyRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyKeyOnly(context.Context, []KeyOnlyEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedKeyOnlyHooks()
 	}
@@ -491,7 +491,7 @@ func NewTimesWriter(b runtime.Bucket, opts ...runtime.WriterOption) TimesWriter 
 // ParseTimes parses one entry of the bucket. It needs no fold.
 func ParseTimes(r runtime.RawEntry) (TimesEvent, *runtime.Rejection) { return TimesDesc.Parse(r) }
 
-// WithTimesHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithTimesHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithTimesHooks(h TimesHooks) TimesOption {
 	return runtime.HooksOf[TimesHookFuncs](h, TimesHooks.LoadTimes, TimesHooks.ApplyTimes)
 }
@@ -655,7 +655,7 @@ func NewUuidsWriter(b runtime.Bucket, opts ...runtime.WriterOption) UuidsWriter 
 // ParseUuids parses one entry of the bucket. It needs no fold.
 func ParseUuids(r runtime.RawEntry) (UuidsEvent, *runtime.Rejection) { return UuidsDesc.Parse(r) }
 
-// WithUuidsHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithUuidsHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithUuidsHooks(h UuidsHooks) UuidsOption {
 	return runtime.HooksOf[UuidsHookFuncs](h, UuidsHooks.LoadUuids, UuidsHooks.ApplyUuids)
 }
@@ -837,7 +837,7 @@ func NewPlainWriter(b runtime.Bucket, opts ...runtime.WriterOption) PlainWriter 
 // ParsePlain parses one entry of the bucket. It needs no fold.
 func ParsePlain(r runtime.RawEntry) (PlainEvent, *runtime.Rejection) { return PlainDesc.Parse(r) }
 
-// WithPlainHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithPlainHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithPlainHooks(h PlainHooks) PlainOption {
 	return runtime.HooksOf[PlainHookFuncs](h, PlainHooks.LoadPlain, PlainHooks.ApplyPlain)
 }
@@ -1034,7 +1034,7 @@ func ParseFilledKeys(r runtime.RawEntry) (FilledKeysEvent, *runtime.Rejection) {
 	return FilledKeysDesc.Parse(r)
 }
 
-// WithFilledKeysHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithFilledKeysHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithFilledKeysHooks(h FilledKeysHooks) FilledKeysOption {
 	return runtime.HooksOf[FilledKeysHookFuncs](h, FilledKeysHooks.LoadFilledKeys, FilledKeysHooks.ApplyFilledKeys)
 }
@@ -1206,7 +1206,7 @@ func NewLeasesWriter(b runtime.Bucket, opts ...runtime.WriterOption) LeasesWrite
 // ParseLeases parses one entry of the bucket. It needs no fold.
 func ParseLeases(r runtime.RawEntry) (LeasesEvent, *runtime.Rejection) { return LeasesDesc.Parse(r) }
 
-// WithLeasesHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithLeasesHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithLeasesHooks(h LeasesHooks) LeasesOption {
 	return runtime.HooksOf[LeasesHookFuncs](h, LeasesHooks.LoadLeases, LeasesHooks.ApplyLeases)
 }
@@ -1370,7 +1370,7 @@ func ParseFilledLeases(r runtime.RawEntry) (FilledLeasesEvent, *runtime.Rejectio
 	return FilledLeasesDesc.Parse(r)
 }
 
-// WithFilledLeasesHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithFilledLeasesHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithFilledLeasesHooks(h FilledLeasesHooks) FilledLeasesOption {
 	return runtime.HooksOf[FilledLeasesHookFuncs](h, FilledLeasesHooks.LoadFilledLeases, FilledLeasesHooks.ApplyFilledLeases)
 }
@@ -1538,7 +1538,7 @@ func NewKeyOnlyWriter(b runtime.Bucket, opts ...runtime.WriterOption) KeyOnlyWri
 // ParseKeyOnly parses one entry of the bucket. It needs no fold.
 func ParseKeyOnly(r runtime.RawEntry) (KeyOnlyEvent, *runtime.Rejection) { return KeyOnlyDesc.Parse(r) }
 
-// WithKeyOnlyHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithKeyOnlyHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithKeyOnlyHooks(h KeyOnlyHooks) KeyOnlyOption {
 	return runtime.HooksOf[KeyOnlyHookFuncs](h, KeyOnlyHooks.LoadKeyOnly, KeyOnlyHooks.ApplyKeyOnly)
 }

@@ -44,9 +44,9 @@ type (
 	LazyPrefix = runtime.Prefix[LazyKey]
 	// LazyOption configures the table for a program that uses package runtime directly.
 	LazyOption = runtime.TableOption
-	// LazyHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedLazyHooks, or use LazyHookFuncs.
+	// LazyHooks is for WithLazyHooks; see also fold.Follow. Embed UnimplementedLazyHooks, or use LazyHookFuncs.
 	LazyHooks interface {
-		LoadLazy(context.Context, LazyRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadLazy(context.Context, LazyRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyLazy(context.Context, []LazyEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedLazyHooks()
 	}
@@ -195,7 +195,7 @@ func NewLazyWriter(b runtime.Bucket, opts ...runtime.WriterOption) LazyWriter {
 // ParseLazy parses one entry of the bucket. It needs no fold.
 func ParseLazy(r runtime.RawEntry) (LazyEvent, *runtime.Rejection) { return LazyDesc.Parse(r) }
 
-// WithLazyHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithLazyHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithLazyHooks(h LazyHooks) LazyOption {
 	return runtime.HooksOf[LazyHookFuncs](h, LazyHooks.LoadLazy, LazyHooks.ApplyLazy)
 }

@@ -46,9 +46,9 @@ type (
 	LegacyPrefix = runtime.Prefix[LegacyKey]
 	// LegacyOption configures the table for a program that uses package runtime directly.
 	LegacyOption = runtime.TableOption
-	// LegacyHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedLegacyHooks, or use LegacyHookFuncs.
+	// LegacyHooks is for WithLegacyHooks; see also fold.Follow. Embed UnimplementedLegacyHooks, or use LegacyHookFuncs.
 	LegacyHooks interface {
-		LoadLegacy(context.Context, LegacyRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadLegacy(context.Context, LegacyRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyLegacy(context.Context, []LegacyEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedLegacyHooks()
 	}
@@ -87,9 +87,9 @@ type (
 	LegacyFilledPrefix = runtime.Prefix[LegacyFilledKey]
 	// LegacyFilledOption configures the table for a program that uses package runtime directly.
 	LegacyFilledOption = runtime.TableOption
-	// LegacyFilledHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedLegacyFilledHooks, or use LegacyFilledHookFuncs.
+	// LegacyFilledHooks is for WithLegacyFilledHooks; see also fold.Follow. Embed UnimplementedLegacyFilledHooks, or use LegacyFilledHookFuncs.
 	LegacyFilledHooks interface {
-		LoadLegacyFilled(context.Context, LegacyFilledRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadLegacyFilled(context.Context, LegacyFilledRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyLegacyFilled(context.Context, []LegacyFilledEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedLegacyFilledHooks()
 	}
@@ -260,7 +260,7 @@ func NewLegacyWriter(b runtime.Bucket, opts ...runtime.WriterOption) LegacyWrite
 // ParseLegacy parses one entry of the bucket. It needs no fold.
 func ParseLegacy(r runtime.RawEntry) (LegacyEvent, *runtime.Rejection) { return LegacyDesc.Parse(r) }
 
-// WithLegacyHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithLegacyHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithLegacyHooks(h LegacyHooks) LegacyOption {
 	return runtime.HooksOf[LegacyHookFuncs](h, LegacyHooks.LoadLegacy, LegacyHooks.ApplyLegacy)
 }
@@ -432,7 +432,7 @@ func ParseLegacyFilled(r runtime.RawEntry) (LegacyFilledEvent, *runtime.Rejectio
 	return LegacyFilledDesc.Parse(r)
 }
 
-// WithLegacyFilledHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithLegacyFilledHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithLegacyFilledHooks(h LegacyFilledHooks) LegacyFilledOption {
 	return runtime.HooksOf[LegacyFilledHookFuncs](h, LegacyFilledHooks.LoadLegacyFilled, LegacyFilledHooks.ApplyLegacyFilled)
 }

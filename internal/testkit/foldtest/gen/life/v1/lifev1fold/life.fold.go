@@ -41,9 +41,9 @@ type (
 	ItemPrefix = runtime.Prefix[ItemKey]
 	// ItemOption configures the table for a program that uses package runtime directly.
 	ItemOption = runtime.TableOption
-	// ItemHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedItemHooks, or use ItemHookFuncs.
+	// ItemHooks is for WithItemHooks; see also fold.Follow. Embed UnimplementedItemHooks, or use ItemHookFuncs.
 	ItemHooks interface {
-		LoadItem(context.Context, ItemRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadItem(context.Context, ItemRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyItem(context.Context, []ItemEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedItemHooks()
 	}
@@ -79,9 +79,9 @@ type (
 	TunnelPrefix = runtime.Prefix[TunnelKey]
 	// TunnelOption configures the table for a program that uses package runtime directly.
 	TunnelOption = runtime.TableOption
-	// TunnelHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedTunnelHooks, or use TunnelHookFuncs.
+	// TunnelHooks is for WithTunnelHooks; see also fold.Follow. Embed UnimplementedTunnelHooks, or use TunnelHookFuncs.
 	TunnelHooks interface {
-		LoadTunnel(context.Context, TunnelRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadTunnel(context.Context, TunnelRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyTunnel(context.Context, []TunnelEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedTunnelHooks()
 	}
@@ -117,9 +117,9 @@ type (
 	OrderPrefix = runtime.Prefix[OrderKey]
 	// OrderOption configures the table for a program that uses package runtime directly.
 	OrderOption = runtime.TableOption
-	// OrderHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedOrderHooks, or use OrderHookFuncs.
+	// OrderHooks is for WithOrderHooks; see also fold.Follow. Embed UnimplementedOrderHooks, or use OrderHookFuncs.
 	OrderHooks interface {
-		LoadOrder(context.Context, OrderRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadOrder(context.Context, OrderRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyOrder(context.Context, []OrderEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedOrderHooks()
 	}
@@ -313,7 +313,7 @@ func NewItemWriter(b runtime.Bucket, opts ...runtime.WriterOption) ItemWriter {
 // ParseItem parses one entry of the bucket. It needs no fold.
 func ParseItem(r runtime.RawEntry) (ItemEvent, *runtime.Rejection) { return ItemDesc.Parse(r) }
 
-// WithItemHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithItemHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithItemHooks(h ItemHooks) ItemOption {
 	return runtime.HooksOf[ItemHookFuncs](h, ItemHooks.LoadItem, ItemHooks.ApplyItem)
 }
@@ -474,7 +474,7 @@ func NewTunnelWriter(b runtime.Bucket, opts ...runtime.WriterOption) TunnelWrite
 // ParseTunnel parses one entry of the bucket. It needs no fold.
 func ParseTunnel(r runtime.RawEntry) (TunnelEvent, *runtime.Rejection) { return TunnelDesc.Parse(r) }
 
-// WithTunnelHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithTunnelHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithTunnelHooks(h TunnelHooks) TunnelOption {
 	return runtime.HooksOf[TunnelHookFuncs](h, TunnelHooks.LoadTunnel, TunnelHooks.ApplyTunnel)
 }
@@ -633,7 +633,7 @@ func NewOrderWriter(b runtime.Bucket, opts ...runtime.WriterOption) OrderWriter 
 // ParseOrder parses one entry of the bucket. It needs no fold.
 func ParseOrder(r runtime.RawEntry) (OrderEvent, *runtime.Rejection) { return OrderDesc.Parse(r) }
 
-// WithOrderHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithOrderHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithOrderHooks(h OrderHooks) OrderOption {
 	return runtime.HooksOf[OrderHookFuncs](h, OrderHooks.LoadOrder, OrderHooks.ApplyOrder)
 }

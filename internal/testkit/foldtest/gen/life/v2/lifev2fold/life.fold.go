@@ -41,9 +41,9 @@ type (
 	NotePrefix = runtime.Prefix[NoteKey]
 	// NoteOption configures the table for a program that uses package runtime directly.
 	NoteOption = runtime.TableOption
-	// NoteHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedNoteHooks, or use NoteHookFuncs.
+	// NoteHooks is for WithNoteHooks; see also fold.Follow. Embed UnimplementedNoteHooks, or use NoteHookFuncs.
 	NoteHooks interface {
-		LoadNote(context.Context, NoteRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadNote(context.Context, NoteRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyNote(context.Context, []NoteEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedNoteHooks()
 	}
@@ -205,7 +205,7 @@ func NewNoteWriter(b runtime.Bucket, opts ...runtime.WriterOption) NoteWriter {
 // ParseNote parses one entry of the bucket. It needs no fold.
 func ParseNote(r runtime.RawEntry) (NoteEvent, *runtime.Rejection) { return NoteDesc.Parse(r) }
 
-// WithNoteHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithNoteHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithNoteHooks(h NoteHooks) NoteOption {
 	return runtime.HooksOf[NoteHookFuncs](h, NoteHooks.LoadNote, NoteHooks.ApplyNote)
 }

@@ -44,9 +44,9 @@ type (
 	ServicePrefix = runtime.Prefix[ServiceKey]
 	// ServiceOption configures the table for a program that uses package runtime directly.
 	ServiceOption = runtime.TableOption
-	// ServiceHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedServiceHooks, or use ServiceHookFuncs.
+	// ServiceHooks is for WithServiceHooks; see also fold.Follow. Embed UnimplementedServiceHooks, or use ServiceHookFuncs.
 	ServiceHooks interface {
-		LoadService(context.Context, ServiceRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadService(context.Context, ServiceRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyService(context.Context, []ServiceEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedServiceHooks()
 	}
@@ -85,9 +85,9 @@ type (
 	RemarkPrefix = runtime.Prefix[RemarkKey]
 	// RemarkOption configures the table for a program that uses package runtime directly.
 	RemarkOption = runtime.TableOption
-	// RemarkHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRemarkHooks, or use RemarkHookFuncs.
+	// RemarkHooks is for WithRemarkHooks; see also fold.Follow. Embed UnimplementedRemarkHooks, or use RemarkHookFuncs.
 	RemarkHooks interface {
-		LoadRemark(context.Context, RemarkRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadRemark(context.Context, RemarkRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyRemark(context.Context, []RemarkEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedRemarkHooks()
 	}
@@ -444,7 +444,7 @@ func NewServiceWriter(b runtime.Bucket, opts ...runtime.WriterOption) ServiceWri
 // ParseService parses one entry of the bucket. It needs no fold.
 func ParseService(r runtime.RawEntry) (ServiceEvent, *runtime.Rejection) { return ServiceDesc.Parse(r) }
 
-// WithServiceHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithServiceHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithServiceHooks(h ServiceHooks) ServiceOption {
 	return runtime.HooksOf[ServiceHookFuncs](h, ServiceHooks.LoadService, ServiceHooks.ApplyService)
 }
@@ -605,7 +605,7 @@ func NewRemarkWriter(b runtime.Bucket, opts ...runtime.WriterOption) RemarkWrite
 // ParseRemark parses one entry of the bucket. It needs no fold.
 func ParseRemark(r runtime.RawEntry) (RemarkEvent, *runtime.Rejection) { return RemarkDesc.Parse(r) }
 
-// WithRemarkHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithRemarkHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithRemarkHooks(h RemarkHooks) RemarkOption {
 	return runtime.HooksOf[RemarkHookFuncs](h, RemarkHooks.LoadRemark, RemarkHooks.ApplyRemark)
 }

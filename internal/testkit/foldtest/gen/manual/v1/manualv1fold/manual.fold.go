@@ -41,9 +41,9 @@ type (
 	SitePrefix = runtime.Prefix[SiteKey]
 	// SiteOption configures the table for a program that uses package runtime directly.
 	SiteOption = runtime.TableOption
-	// SiteHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedSiteHooks, or use SiteHookFuncs.
+	// SiteHooks is for WithSiteHooks; see also fold.Follow. Embed UnimplementedSiteHooks, or use SiteHookFuncs.
 	SiteHooks interface {
-		LoadSite(context.Context, SiteRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadSite(context.Context, SiteRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplySite(context.Context, []SiteEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedSiteHooks()
 	}
@@ -81,9 +81,9 @@ type (
 	ListenerPrefix = runtime.Prefix[ListenerKey]
 	// ListenerOption configures the table for a program that uses package runtime directly.
 	ListenerOption = runtime.TableOption
-	// ListenerHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedListenerHooks, or use ListenerHookFuncs.
+	// ListenerHooks is for WithListenerHooks; see also fold.Follow. Embed UnimplementedListenerHooks, or use ListenerHookFuncs.
 	ListenerHooks interface {
-		LoadListener(context.Context, ListenerRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadListener(context.Context, ListenerRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyListener(context.Context, []ListenerEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedListenerHooks()
 	}
@@ -118,9 +118,9 @@ type (
 	FilePrefix = runtime.Prefix[FileKey]
 	// FileOption configures the table for a program that uses package runtime directly.
 	FileOption = runtime.TableOption
-	// FileHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedFileHooks, or use FileHookFuncs.
+	// FileHooks is for WithFileHooks; see also fold.Follow. Embed UnimplementedFileHooks, or use FileHookFuncs.
 	FileHooks interface {
-		LoadFile(context.Context, FileRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadFile(context.Context, FileRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyFile(context.Context, []FileEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedFileHooks()
 	}
@@ -155,9 +155,9 @@ type (
 	QuotaPrefix = runtime.Prefix[QuotaKey]
 	// QuotaOption configures the table for a program that uses package runtime directly.
 	QuotaOption = runtime.TableOption
-	// QuotaHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedQuotaHooks, or use QuotaHookFuncs.
+	// QuotaHooks is for WithQuotaHooks; see also fold.Follow. Embed UnimplementedQuotaHooks, or use QuotaHookFuncs.
 	QuotaHooks interface {
-		LoadQuota(context.Context, QuotaRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadQuota(context.Context, QuotaRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyQuota(context.Context, []QuotaEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedQuotaHooks()
 	}
@@ -192,9 +192,9 @@ type (
 	BanPrefix = runtime.Prefix[BanKey]
 	// BanOption configures the table for a program that uses package runtime directly.
 	BanOption = runtime.TableOption
-	// BanHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedBanHooks, or use BanHookFuncs.
+	// BanHooks is for WithBanHooks; see also fold.Follow. Embed UnimplementedBanHooks, or use BanHookFuncs.
 	BanHooks interface {
-		LoadBan(context.Context, BanRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadBan(context.Context, BanRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyBan(context.Context, []BanEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedBanHooks()
 	}
@@ -400,7 +400,7 @@ func NewSiteWriter(b runtime.Bucket, opts ...runtime.WriterOption) SiteWriter {
 // ParseSite parses one entry of the bucket. It needs no fold.
 func ParseSite(r runtime.RawEntry) (SiteEvent, *runtime.Rejection) { return SiteDesc.Parse(r) }
 
-// WithSiteHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithSiteHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithSiteHooks(h SiteHooks) SiteOption {
 	return runtime.HooksOf[SiteHookFuncs](h, SiteHooks.LoadSite, SiteHooks.ApplySite)
 }
@@ -566,7 +566,7 @@ func ParseListener(r runtime.RawEntry) (ListenerEvent, *runtime.Rejection) {
 	return ListenerDesc.Parse(r)
 }
 
-// WithListenerHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithListenerHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithListenerHooks(h ListenerHooks) ListenerOption {
 	return runtime.HooksOf[ListenerHookFuncs](h, ListenerHooks.LoadListener, ListenerHooks.ApplyListener)
 }
@@ -728,7 +728,7 @@ func NewFileWriter(b runtime.Bucket, opts ...runtime.WriterOption) FileWriter {
 // ParseFile parses one entry of the bucket. It needs no fold.
 func ParseFile(r runtime.RawEntry) (FileEvent, *runtime.Rejection) { return FileDesc.Parse(r) }
 
-// WithFileHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithFileHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithFileHooks(h FileHooks) FileOption {
 	return runtime.HooksOf[FileHookFuncs](h, FileHooks.LoadFile, FileHooks.ApplyFile)
 }
@@ -881,7 +881,7 @@ func NewQuotaWriter(b runtime.Bucket, opts ...runtime.WriterOption) QuotaWriter 
 // ParseQuota parses one entry of the bucket. It needs no fold.
 func ParseQuota(r runtime.RawEntry) (QuotaEvent, *runtime.Rejection) { return QuotaDesc.Parse(r) }
 
-// WithQuotaHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithQuotaHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithQuotaHooks(h QuotaHooks) QuotaOption {
 	return runtime.HooksOf[QuotaHookFuncs](h, QuotaHooks.LoadQuota, QuotaHooks.ApplyQuota)
 }
@@ -1037,7 +1037,7 @@ func NewBanWriter(b runtime.Bucket, opts ...runtime.WriterOption) BanWriter {
 // ParseBan parses one entry of the bucket. It needs no fold.
 func ParseBan(r runtime.RawEntry) (BanEvent, *runtime.Rejection) { return BanDesc.Parse(r) }
 
-// WithBanHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithBanHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithBanHooks(h BanHooks) BanOption {
 	return runtime.HooksOf[BanHookFuncs](h, BanHooks.LoadBan, BanHooks.ApplyBan)
 }

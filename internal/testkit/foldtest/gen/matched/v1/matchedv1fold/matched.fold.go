@@ -41,9 +41,9 @@ type (
 	RulePrefix = runtime.Prefix[RuleKey]
 	// RuleOption configures the table for a program that uses package runtime directly.
 	RuleOption = runtime.TableOption
-	// RuleHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRuleHooks, or use RuleHookFuncs.
+	// RuleHooks is for WithRuleHooks; see also fold.Follow. Embed UnimplementedRuleHooks, or use RuleHookFuncs.
 	RuleHooks interface {
-		LoadRule(context.Context, RuleRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadRule(context.Context, RuleRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyRule(context.Context, []RuleEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedRuleHooks()
 	}
@@ -79,9 +79,9 @@ type (
 	SitePrefix = runtime.Prefix[SiteKey]
 	// SiteOption configures the table for a program that uses package runtime directly.
 	SiteOption = runtime.TableOption
-	// SiteHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedSiteHooks, or use SiteHookFuncs.
+	// SiteHooks is for WithSiteHooks; see also fold.Follow. Embed UnimplementedSiteHooks, or use SiteHookFuncs.
 	SiteHooks interface {
-		LoadSite(context.Context, SiteRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadSite(context.Context, SiteRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplySite(context.Context, []SiteEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedSiteHooks()
 	}
@@ -289,7 +289,7 @@ func NewRuleWriter(b runtime.Bucket, opts ...runtime.WriterOption) RuleWriter {
 // ParseRule parses one entry of the bucket. It needs no fold.
 func ParseRule(r runtime.RawEntry) (RuleEvent, *runtime.Rejection) { return RuleDesc.Parse(r) }
 
-// WithRuleHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithRuleHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithRuleHooks(h RuleHooks) RuleOption {
 	return runtime.HooksOf[RuleHookFuncs](h, RuleHooks.LoadRule, RuleHooks.ApplyRule)
 }
@@ -466,7 +466,7 @@ func NewSiteWriter(b runtime.Bucket, opts ...runtime.WriterOption) SiteWriter {
 // ParseSite parses one entry of the bucket. It needs no fold.
 func ParseSite(r runtime.RawEntry) (SiteEvent, *runtime.Rejection) { return SiteDesc.Parse(r) }
 
-// WithSiteHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithSiteHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithSiteHooks(h SiteHooks) SiteOption {
 	return runtime.HooksOf[SiteHookFuncs](h, SiteHooks.LoadSite, SiteHooks.ApplySite)
 }

@@ -41,9 +41,9 @@ type (
 	SitePrefix = runtime.Prefix[SiteKey]
 	// SiteOption configures the table for a program that uses package runtime directly.
 	SiteOption = runtime.TableOption
-	// SiteHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedSiteHooks, or use SiteHookFuncs.
+	// SiteHooks is for WithSiteHooks; see also fold.Follow. Embed UnimplementedSiteHooks, or use SiteHookFuncs.
 	SiteHooks interface {
-		LoadSite(context.Context, SiteRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadSite(context.Context, SiteRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplySite(context.Context, []SiteEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedSiteHooks()
 	}
@@ -82,9 +82,9 @@ type (
 	PortPrefix = runtime.Prefix[PortKey]
 	// PortOption configures the table for a program that uses package runtime directly.
 	PortOption = runtime.TableOption
-	// PortHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedPortHooks, or use PortHookFuncs.
+	// PortHooks is for WithPortHooks; see also fold.Follow. Embed UnimplementedPortHooks, or use PortHookFuncs.
 	PortHooks interface {
-		LoadPort(context.Context, PortRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadPort(context.Context, PortRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyPort(context.Context, []PortEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedPortHooks()
 	}
@@ -243,7 +243,7 @@ func NewSiteWriter(b runtime.Bucket, opts ...runtime.WriterOption) SiteWriter {
 // ParseSite parses one entry of the bucket. It needs no fold.
 func ParseSite(r runtime.RawEntry) (SiteEvent, *runtime.Rejection) { return SiteDesc.Parse(r) }
 
-// WithSiteHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithSiteHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithSiteHooks(h SiteHooks) SiteOption {
 	return runtime.HooksOf[SiteHookFuncs](h, SiteHooks.LoadSite, SiteHooks.ApplySite)
 }
@@ -422,7 +422,7 @@ func NewPortWriter(b runtime.Bucket, opts ...runtime.WriterOption) PortWriter {
 // ParsePort parses one entry of the bucket. It needs no fold.
 func ParsePort(r runtime.RawEntry) (PortEvent, *runtime.Rejection) { return PortDesc.Parse(r) }
 
-// WithPortHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithPortHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithPortHooks(h PortHooks) PortOption {
 	return runtime.HooksOf[PortHookFuncs](h, PortHooks.LoadPort, PortHooks.ApplyPort)
 }

@@ -40,9 +40,9 @@ type (
 	ClientPrefix = runtime.Prefix[ClientKey]
 	// ClientOption configures the table for a program that uses package runtime directly.
 	ClientOption = runtime.TableOption
-	// ClientHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedClientHooks, or use ClientHookFuncs.
+	// ClientHooks is for WithClientHooks; see also fold.Follow. Embed UnimplementedClientHooks, or use ClientHookFuncs.
 	ClientHooks interface {
-		LoadClient(context.Context, ClientRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadClient(context.Context, ClientRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyClient(context.Context, []ClientEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedClientHooks()
 	}
@@ -77,9 +77,9 @@ type (
 	RulePrefix = runtime.Prefix[RuleKey]
 	// RuleOption configures the table for a program that uses package runtime directly.
 	RuleOption = runtime.TableOption
-	// RuleHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRuleHooks, or use RuleHookFuncs.
+	// RuleHooks is for WithRuleHooks; see also fold.Follow. Embed UnimplementedRuleHooks, or use RuleHookFuncs.
 	RuleHooks interface {
-		LoadRule(context.Context, RuleRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadRule(context.Context, RuleRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyRule(context.Context, []RuleEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedRuleHooks()
 	}
@@ -283,7 +283,7 @@ func NewClientWriter(b runtime.Bucket, opts ...runtime.WriterOption) ClientWrite
 // ParseClient parses one entry of the bucket. It needs no fold.
 func ParseClient(r runtime.RawEntry) (ClientEvent, *runtime.Rejection) { return ClientDesc.Parse(r) }
 
-// WithClientHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithClientHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithClientHooks(h ClientHooks) ClientOption {
 	return runtime.HooksOf[ClientHookFuncs](h, ClientHooks.LoadClient, ClientHooks.ApplyClient)
 }
@@ -480,7 +480,7 @@ func NewRuleWriter(b runtime.Bucket, opts ...runtime.WriterOption) RuleWriter {
 // ParseRule parses one entry of the bucket. It needs no fold.
 func ParseRule(r runtime.RawEntry) (RuleEvent, *runtime.Rejection) { return RuleDesc.Parse(r) }
 
-// WithRuleHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithRuleHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithRuleHooks(h RuleHooks) RuleOption {
 	return runtime.HooksOf[RuleHookFuncs](h, RuleHooks.LoadRule, RuleHooks.ApplyRule)
 }

@@ -40,9 +40,9 @@ type (
 	GatewayPrefix = runtime.Prefix[GatewayKey]
 	// GatewayOption configures the table for a program that uses package runtime directly.
 	GatewayOption = runtime.TableOption
-	// GatewayHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedGatewayHooks, or use GatewayHookFuncs.
+	// GatewayHooks is for WithGatewayHooks; see also fold.Follow. Embed UnimplementedGatewayHooks, or use GatewayHookFuncs.
 	GatewayHooks interface {
-		LoadGateway(context.Context, GatewayRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadGateway(context.Context, GatewayRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyGateway(context.Context, []GatewayEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedGatewayHooks()
 	}
@@ -455,7 +455,7 @@ func NewGatewayWriter(b runtime.Bucket, opts ...runtime.WriterOption) GatewayWri
 // ParseGateway parses one entry of the bucket. It needs no fold.
 func ParseGateway(r runtime.RawEntry) (GatewayEvent, *runtime.Rejection) { return GatewayDesc.Parse(r) }
 
-// WithGatewayHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithGatewayHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithGatewayHooks(h GatewayHooks) GatewayOption {
 	return runtime.HooksOf[GatewayHookFuncs](h, GatewayHooks.LoadGateway, GatewayHooks.ApplyGateway)
 }

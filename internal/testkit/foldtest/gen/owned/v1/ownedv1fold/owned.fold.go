@@ -40,9 +40,9 @@ type (
 	TunnelPrefix = runtime.Prefix[TunnelKey]
 	// TunnelOption configures the table for a program that uses package runtime directly.
 	TunnelOption = runtime.TableOption
-	// TunnelHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedTunnelHooks, or use TunnelHookFuncs.
+	// TunnelHooks is for WithTunnelHooks; see also fold.Follow. Embed UnimplementedTunnelHooks, or use TunnelHookFuncs.
 	TunnelHooks interface {
-		LoadTunnel(context.Context, TunnelRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadTunnel(context.Context, TunnelRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyTunnel(context.Context, []TunnelEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedTunnelHooks()
 	}
@@ -77,9 +77,9 @@ type (
 	NotePrefix = runtime.Prefix[NoteKey]
 	// NoteOption configures the table for a program that uses package runtime directly.
 	NoteOption = runtime.TableOption
-	// NoteHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedNoteHooks, or use NoteHookFuncs.
+	// NoteHooks is for WithNoteHooks; see also fold.Follow. Embed UnimplementedNoteHooks, or use NoteHookFuncs.
 	NoteHooks interface {
-		LoadNote(context.Context, NoteRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadNote(context.Context, NoteRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyNote(context.Context, []NoteEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedNoteHooks()
 	}
@@ -114,9 +114,9 @@ type (
 	PolicyPrefix = runtime.Prefix[PolicyKey]
 	// PolicyOption configures the table for a program that uses package runtime directly.
 	PolicyOption = runtime.TableOption
-	// PolicyHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedPolicyHooks, or use PolicyHookFuncs.
+	// PolicyHooks is for WithPolicyHooks; see also fold.Follow. Embed UnimplementedPolicyHooks, or use PolicyHookFuncs.
 	PolicyHooks interface {
-		LoadPolicy(context.Context, PolicyRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadPolicy(context.Context, PolicyRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyPolicy(context.Context, []PolicyEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedPolicyHooks()
 	}
@@ -269,7 +269,7 @@ func NewTunnelWriter(b runtime.Bucket, opts ...runtime.WriterOption) TunnelWrite
 // ParseTunnel parses one entry of the bucket. It needs no fold.
 func ParseTunnel(r runtime.RawEntry) (TunnelEvent, *runtime.Rejection) { return TunnelDesc.Parse(r) }
 
-// WithTunnelHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithTunnelHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithTunnelHooks(h TunnelHooks) TunnelOption {
 	return runtime.HooksOf[TunnelHookFuncs](h, TunnelHooks.LoadTunnel, TunnelHooks.ApplyTunnel)
 }
@@ -425,7 +425,7 @@ func NewNoteWriter(b runtime.Bucket, opts ...runtime.WriterOption) NoteWriter {
 // ParseNote parses one entry of the bucket. It needs no fold.
 func ParseNote(r runtime.RawEntry) (NoteEvent, *runtime.Rejection) { return NoteDesc.Parse(r) }
 
-// WithNoteHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithNoteHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithNoteHooks(h NoteHooks) NoteOption {
 	return runtime.HooksOf[NoteHookFuncs](h, NoteHooks.LoadNote, NoteHooks.ApplyNote)
 }
@@ -581,7 +581,7 @@ func NewPolicyWriter(b runtime.Bucket, opts ...runtime.WriterOption) PolicyWrite
 // ParsePolicy parses one entry of the bucket. It needs no fold.
 func ParsePolicy(r runtime.RawEntry) (PolicyEvent, *runtime.Rejection) { return PolicyDesc.Parse(r) }
 
-// WithPolicyHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithPolicyHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithPolicyHooks(h PolicyHooks) PolicyOption {
 	return runtime.HooksOf[PolicyHookFuncs](h, PolicyHooks.LoadPolicy, PolicyHooks.ApplyPolicy)
 }

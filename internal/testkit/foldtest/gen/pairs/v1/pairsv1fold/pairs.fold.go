@@ -41,9 +41,9 @@ type (
 	LeftPrefix = runtime.Prefix[LeftKey]
 	// LeftOption configures the table for a program that uses package runtime directly.
 	LeftOption = runtime.TableOption
-	// LeftHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedLeftHooks, or use LeftHookFuncs.
+	// LeftHooks is for WithLeftHooks; see also fold.Follow. Embed UnimplementedLeftHooks, or use LeftHookFuncs.
 	LeftHooks interface {
-		LoadLeft(context.Context, LeftRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadLeft(context.Context, LeftRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyLeft(context.Context, []LeftEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedLeftHooks()
 	}
@@ -79,9 +79,9 @@ type (
 	RightPrefix = runtime.Prefix[RightKey]
 	// RightOption configures the table for a program that uses package runtime directly.
 	RightOption = runtime.TableOption
-	// RightHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRightHooks, or use RightHookFuncs.
+	// RightHooks is for WithRightHooks; see also fold.Follow. Embed UnimplementedRightHooks, or use RightHookFuncs.
 	RightHooks interface {
-		LoadRight(context.Context, RightRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadRight(context.Context, RightRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyRight(context.Context, []RightEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedRightHooks()
 	}
@@ -233,7 +233,7 @@ func NewLeftWriter(b runtime.Bucket, opts ...runtime.WriterOption) LeftWriter {
 // ParseLeft parses one entry of the bucket. It needs no fold.
 func ParseLeft(r runtime.RawEntry) (LeftEvent, *runtime.Rejection) { return LeftDesc.Parse(r) }
 
-// WithLeftHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithLeftHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithLeftHooks(h LeftHooks) LeftOption {
 	return runtime.HooksOf[LeftHookFuncs](h, LeftHooks.LoadLeft, LeftHooks.ApplyLeft)
 }
@@ -389,7 +389,7 @@ func NewRightWriter(b runtime.Bucket, opts ...runtime.WriterOption) RightWriter 
 // ParseRight parses one entry of the bucket. It needs no fold.
 func ParseRight(r runtime.RawEntry) (RightEvent, *runtime.Rejection) { return RightDesc.Parse(r) }
 
-// WithRightHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithRightHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithRightHooks(h RightHooks) RightOption {
 	return runtime.HooksOf[RightHookFuncs](h, RightHooks.LoadRight, RightHooks.ApplyRight)
 }

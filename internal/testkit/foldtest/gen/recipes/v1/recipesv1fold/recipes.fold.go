@@ -41,9 +41,9 @@ type (
 	RoutePrefix = runtime.Prefix[RouteKey]
 	// RouteOption configures the table for a program that uses package runtime directly.
 	RouteOption = runtime.TableOption
-	// RouteHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRouteHooks, or use RouteHookFuncs.
+	// RouteHooks is for WithRouteHooks; see also fold.Follow. Embed UnimplementedRouteHooks, or use RouteHookFuncs.
 	RouteHooks interface {
-		LoadRoute(context.Context, RouteRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadRoute(context.Context, RouteRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyRoute(context.Context, []RouteEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedRouteHooks()
 	}
@@ -79,9 +79,9 @@ type (
 	RouteV2Prefix = runtime.Prefix[RouteV2Key]
 	// RouteV2Option configures the table for a program that uses package runtime directly.
 	RouteV2Option = runtime.TableOption
-	// RouteV2Hooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRouteV2Hooks, or use RouteV2HookFuncs.
+	// RouteV2Hooks is for WithRouteV2Hooks; see also fold.Follow. Embed UnimplementedRouteV2Hooks, or use RouteV2HookFuncs.
 	RouteV2Hooks interface {
-		LoadRouteV2(context.Context, RouteV2Rows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadRouteV2(context.Context, RouteV2Rows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyRouteV2(context.Context, []RouteV2Event) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedRouteV2Hooks()
 	}
@@ -117,9 +117,9 @@ type (
 	NotePrefix = runtime.Prefix[NoteKey]
 	// NoteOption configures the table for a program that uses package runtime directly.
 	NoteOption = runtime.TableOption
-	// NoteHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedNoteHooks, or use NoteHookFuncs.
+	// NoteHooks is for WithNoteHooks; see also fold.Follow. Embed UnimplementedNoteHooks, or use NoteHookFuncs.
 	NoteHooks interface {
-		LoadNote(context.Context, NoteRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadNote(context.Context, NoteRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyNote(context.Context, []NoteEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedNoteHooks()
 	}
@@ -270,7 +270,7 @@ func NewRouteWriter(b runtime.Bucket, opts ...runtime.WriterOption) RouteWriter 
 // ParseRoute parses one entry of the bucket. It needs no fold.
 func ParseRoute(r runtime.RawEntry) (RouteEvent, *runtime.Rejection) { return RouteDesc.Parse(r) }
 
-// WithRouteHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithRouteHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithRouteHooks(h RouteHooks) RouteOption {
 	return runtime.HooksOf[RouteHookFuncs](h, RouteHooks.LoadRoute, RouteHooks.ApplyRoute)
 }
@@ -433,7 +433,7 @@ func NewRouteV2Writer(b runtime.Bucket, opts ...runtime.WriterOption) RouteV2Wri
 // ParseRouteV2 parses one entry of the bucket. It needs no fold.
 func ParseRouteV2(r runtime.RawEntry) (RouteV2Event, *runtime.Rejection) { return RouteV2Desc.Parse(r) }
 
-// WithRouteV2Hooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithRouteV2Hooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithRouteV2Hooks(h RouteV2Hooks) RouteV2Option {
 	return runtime.HooksOf[RouteV2HookFuncs](h, RouteV2Hooks.LoadRouteV2, RouteV2Hooks.ApplyRouteV2)
 }
@@ -589,7 +589,7 @@ func NewNoteWriter(b runtime.Bucket, opts ...runtime.WriterOption) NoteWriter {
 // ParseNote parses one entry of the bucket. It needs no fold.
 func ParseNote(r runtime.RawEntry) (NoteEvent, *runtime.Rejection) { return NoteDesc.Parse(r) }
 
-// WithNoteHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithNoteHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithNoteHooks(h NoteHooks) NoteOption {
 	return runtime.HooksOf[NoteHookFuncs](h, NoteHooks.LoadNote, NoteHooks.ApplyNote)
 }

@@ -50,9 +50,9 @@ type (
 	SitePrefix = runtime.Prefix[SiteKey]
 	// SiteOption configures the table for a program that uses package runtime directly.
 	SiteOption = runtime.TableOption
-	// SiteHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedSiteHooks, or use SiteHookFuncs.
+	// SiteHooks is for WithSiteHooks; see also fold.Follow. Embed UnimplementedSiteHooks, or use SiteHookFuncs.
 	SiteHooks interface {
-		LoadSite(context.Context, SiteRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadSite(context.Context, SiteRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplySite(context.Context, []SiteEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedSiteHooks()
 	}
@@ -88,9 +88,9 @@ type (
 	PagePrefix = runtime.Prefix[PageKey]
 	// PageOption configures the table for a program that uses package runtime directly.
 	PageOption = runtime.TableOption
-	// PageHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedPageHooks, or use PageHookFuncs.
+	// PageHooks is for WithPageHooks; see also fold.Follow. Embed UnimplementedPageHooks, or use PageHookFuncs.
 	PageHooks interface {
-		LoadPage(context.Context, PageRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadPage(context.Context, PageRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyPage(context.Context, []PageEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedPageHooks()
 	}
@@ -126,9 +126,9 @@ type (
 	ZonePrefix = runtime.Prefix[ZoneKey]
 	// ZoneOption configures the table for a program that uses package runtime directly.
 	ZoneOption = runtime.TableOption
-	// ZoneHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedZoneHooks, or use ZoneHookFuncs.
+	// ZoneHooks is for WithZoneHooks; see also fold.Follow. Embed UnimplementedZoneHooks, or use ZoneHookFuncs.
 	ZoneHooks interface {
-		LoadZone(context.Context, ZoneRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadZone(context.Context, ZoneRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyZone(context.Context, []ZoneEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedZoneHooks()
 	}
@@ -168,9 +168,9 @@ type (
 	LoosePrefix = runtime.Prefix[LooseKey]
 	// LooseOption configures the table for a program that uses package runtime directly.
 	LooseOption = runtime.TableOption
-	// LooseHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedLooseHooks, or use LooseHookFuncs.
+	// LooseHooks is for WithLooseHooks; see also fold.Follow. Embed UnimplementedLooseHooks, or use LooseHookFuncs.
 	LooseHooks interface {
-		LoadLoose(context.Context, LooseRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadLoose(context.Context, LooseRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyLoose(context.Context, []LooseEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedLooseHooks()
 	}
@@ -200,9 +200,9 @@ type (
 	TotalPrefix = runtime.Prefix[TotalKey]
 	// TotalOption configures the table for a program that uses package runtime directly.
 	TotalOption = runtime.TableOption
-	// TotalHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedTotalHooks, or use TotalHookFuncs.
+	// TotalHooks is for WithTotalHooks; see also fold.Follow. Embed UnimplementedTotalHooks, or use TotalHookFuncs.
 	TotalHooks interface {
-		LoadTotal(context.Context, TotalRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadTotal(context.Context, TotalRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyTotal(context.Context, []TotalEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedTotalHooks()
 	}
@@ -427,7 +427,7 @@ func NewSiteWriter(b runtime.Bucket, opts ...runtime.WriterOption) SiteWriter {
 // ParseSite parses one entry of the bucket. It needs no fold.
 func ParseSite(r runtime.RawEntry) (SiteEvent, *runtime.Rejection) { return SiteDesc.Parse(r) }
 
-// WithSiteHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithSiteHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithSiteHooks(h SiteHooks) SiteOption {
 	return runtime.HooksOf[SiteHookFuncs](h, SiteHooks.LoadSite, SiteHooks.ApplySite)
 }
@@ -592,7 +592,7 @@ func NewPageWriter(b runtime.Bucket, opts ...runtime.WriterOption) PageWriter {
 // ParsePage parses one entry of the bucket. It needs no fold.
 func ParsePage(r runtime.RawEntry) (PageEvent, *runtime.Rejection) { return PageDesc.Parse(r) }
 
-// WithPageHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithPageHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithPageHooks(h PageHooks) PageOption {
 	return runtime.HooksOf[PageHookFuncs](h, PageHooks.LoadPage, PageHooks.ApplyPage)
 }
@@ -749,7 +749,7 @@ func NewZoneWriter(b runtime.Bucket, opts ...runtime.WriterOption) ZoneWriter {
 // ParseZone parses one entry of the bucket. It needs no fold.
 func ParseZone(r runtime.RawEntry) (ZoneEvent, *runtime.Rejection) { return ZoneDesc.Parse(r) }
 
-// WithZoneHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithZoneHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithZoneHooks(h ZoneHooks) ZoneOption {
 	return runtime.HooksOf[ZoneHookFuncs](h, ZoneHooks.LoadZone, ZoneHooks.ApplyZone)
 }
@@ -946,7 +946,7 @@ func NewLooseWriter(b runtime.Bucket, opts ...runtime.WriterOption) LooseWriter 
 // ParseLoose parses one entry of the bucket. It needs no fold.
 func ParseLoose(r runtime.RawEntry) (LooseEvent, *runtime.Rejection) { return LooseDesc.Parse(r) }
 
-// WithLooseHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithLooseHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithLooseHooks(h LooseHooks) LooseOption {
 	return runtime.HooksOf[LooseHookFuncs](h, LooseHooks.LoadLoose, LooseHooks.ApplyLoose)
 }
@@ -1048,7 +1048,7 @@ func (t TotalTable) At(s *runtime.Snapshot) TotalTable { return TotalTable{t.Tab
 // ParseTotal parses one entry of the bucket. It needs no fold.
 func ParseTotal(r runtime.RawEntry) (TotalEvent, *runtime.Rejection) { return TotalDesc.Parse(r) }
 
-// WithTotalHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithTotalHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithTotalHooks(h TotalHooks) TotalOption {
 	return runtime.HooksOf[TotalHookFuncs](h, TotalHooks.LoadTotal, TotalHooks.ApplyTotal)
 }

@@ -72,9 +72,9 @@ type (
 	CounterPrefix = runtime.Prefix[CounterKey]
 	// CounterOption configures the table for a program that uses package runtime directly.
 	CounterOption = runtime.TableOption
-	// CounterHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedCounterHooks, or use CounterHookFuncs.
+	// CounterHooks is for WithCounterHooks; see also fold.Follow. Embed UnimplementedCounterHooks, or use CounterHookFuncs.
 	CounterHooks interface {
-		LoadCounter(context.Context, CounterRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadCounter(context.Context, CounterRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyCounter(context.Context, []CounterEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedCounterHooks()
 	}
@@ -107,9 +107,9 @@ type (
 	NotePrefix = runtime.Prefix[NoteKey]
 	// NoteOption configures the table for a program that uses package runtime directly.
 	NoteOption = runtime.TableOption
-	// NoteHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedNoteHooks, or use NoteHookFuncs.
+	// NoteHooks is for WithNoteHooks; see also fold.Follow. Embed UnimplementedNoteHooks, or use NoteHookFuncs.
 	NoteHooks interface {
-		LoadNote(context.Context, NoteRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadNote(context.Context, NoteRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyNote(context.Context, []NoteEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedNoteHooks()
 	}
@@ -139,9 +139,9 @@ type (
 	PagePrefix = runtime.Prefix[PageKey]
 	// PageOption configures the table for a program that uses package runtime directly.
 	PageOption = runtime.TableOption
-	// PageHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedPageHooks, or use PageHookFuncs.
+	// PageHooks is for WithPageHooks; see also fold.Follow. Embed UnimplementedPageHooks, or use PageHookFuncs.
 	PageHooks interface {
-		LoadPage(context.Context, PageRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadPage(context.Context, PageRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyPage(context.Context, []PageEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedPageHooks()
 	}
@@ -171,9 +171,9 @@ type (
 	ClaimPrefix = runtime.Prefix[ClaimKey]
 	// ClaimOption configures the table for a program that uses package runtime directly.
 	ClaimOption = runtime.TableOption
-	// ClaimHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedClaimHooks, or use ClaimHookFuncs.
+	// ClaimHooks is for WithClaimHooks; see also fold.Follow. Embed UnimplementedClaimHooks, or use ClaimHookFuncs.
 	ClaimHooks interface {
-		LoadClaim(context.Context, ClaimRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadClaim(context.Context, ClaimRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyClaim(context.Context, []ClaimEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedClaimHooks()
 	}
@@ -370,7 +370,7 @@ func (t CounterTable) PeekAllByTotal(total int64) iter.Seq2[CounterKey, *tallyv1
 // ParseCounter parses one entry of the bucket. It needs no fold.
 func ParseCounter(r runtime.RawEntry) (CounterEvent, *runtime.Rejection) { return CounterDesc.Parse(r) }
 
-// WithCounterHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithCounterHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithCounterHooks(h CounterHooks) CounterOption {
 	return runtime.HooksOf[CounterHookFuncs](h, CounterHooks.LoadCounter, CounterHooks.ApplyCounter)
 }
@@ -465,7 +465,7 @@ func (t NoteTable) At(s *runtime.Snapshot) NoteTable { return NoteTable{t.Unorde
 // ParseNote parses one entry of the bucket. It needs no fold.
 func ParseNote(r runtime.RawEntry) (NoteEvent, *runtime.Rejection) { return NoteDesc.Parse(r) }
 
-// WithNoteHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithNoteHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithNoteHooks(h NoteHooks) NoteOption {
 	return runtime.HooksOf[NoteHookFuncs](h, NoteHooks.LoadNote, NoteHooks.ApplyNote)
 }
@@ -567,7 +567,7 @@ func (t PageTable) At(s *runtime.Snapshot) PageTable { return PageTable{t.Table.
 // ParsePage parses one entry of the bucket. It needs no fold.
 func ParsePage(r runtime.RawEntry) (PageEvent, *runtime.Rejection) { return PageDesc.Parse(r) }
 
-// WithPageHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithPageHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithPageHooks(h PageHooks) PageOption {
 	return runtime.HooksOf[PageHookFuncs](h, PageHooks.LoadPage, PageHooks.ApplyPage)
 }
@@ -687,7 +687,7 @@ func (t ClaimTable) PeekAllByHost(domain string) iter.Seq2[ClaimKey, *tallyv1.Cl
 // ParseClaim parses one entry of the bucket. It needs no fold.
 func ParseClaim(r runtime.RawEntry) (ClaimEvent, *runtime.Rejection) { return ClaimDesc.Parse(r) }
 
-// WithClaimHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithClaimHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithClaimHooks(h ClaimHooks) ClaimOption {
 	return runtime.HooksOf[ClaimHookFuncs](h, ClaimHooks.LoadClaim, ClaimHooks.ApplyClaim)
 }

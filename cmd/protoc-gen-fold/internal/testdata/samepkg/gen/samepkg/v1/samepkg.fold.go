@@ -42,9 +42,9 @@ type (
 	ThingPrefix = runtime.Prefix[ThingKey]
 	// ThingOption configures the table for a program that uses package runtime directly.
 	ThingOption = runtime.TableOption
-	// ThingHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedThingHooks, or use ThingHookFuncs.
+	// ThingHooks is for WithThingHooks; see also fold.Follow. Embed UnimplementedThingHooks, or use ThingHookFuncs.
 	ThingHooks interface {
-		LoadThing(context.Context, ThingRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadThing(context.Context, ThingRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyThing(context.Context, []ThingEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedThingHooks()
 	}
@@ -192,7 +192,7 @@ func NewThingWriter(b runtime.Bucket, opts ...runtime.WriterOption) ThingWriter 
 // ParseThing parses one entry of the bucket. It needs no fold.
 func ParseThing(r runtime.RawEntry) (ThingEvent, *runtime.Rejection) { return ThingDesc.Parse(r) }
 
-// WithThingHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithThingHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithThingHooks(h ThingHooks) ThingOption {
 	return runtime.HooksOf[ThingHookFuncs](h, ThingHooks.LoadThing, ThingHooks.ApplyThing)
 }

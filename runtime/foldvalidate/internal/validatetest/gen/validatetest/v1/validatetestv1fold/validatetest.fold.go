@@ -40,9 +40,9 @@ type (
 	AccountPrefix = runtime.Prefix[AccountKey]
 	// AccountOption configures the table for a program that uses package runtime directly.
 	AccountOption = runtime.TableOption
-	// AccountHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedAccountHooks, or use AccountHookFuncs.
+	// AccountHooks is for WithAccountHooks; see also fold.Follow. Embed UnimplementedAccountHooks, or use AccountHookFuncs.
 	AccountHooks interface {
-		LoadAccount(context.Context, AccountRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadAccount(context.Context, AccountRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyAccount(context.Context, []AccountEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedAccountHooks()
 	}
@@ -78,9 +78,9 @@ type (
 	SecretPrefix = runtime.Prefix[SecretKey]
 	// SecretOption configures the table for a program that uses package runtime directly.
 	SecretOption = runtime.TableOption
-	// SecretHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedSecretHooks, or use SecretHookFuncs.
+	// SecretHooks is for WithSecretHooks; see also fold.Follow. Embed UnimplementedSecretHooks, or use SecretHookFuncs.
 	SecretHooks interface {
-		LoadSecret(context.Context, SecretRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadSecret(context.Context, SecretRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplySecret(context.Context, []SecretEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedSecretHooks()
 	}
@@ -116,9 +116,9 @@ type (
 	BrokenPrefix = runtime.Prefix[BrokenKey]
 	// BrokenOption configures the table for a program that uses package runtime directly.
 	BrokenOption = runtime.TableOption
-	// BrokenHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedBrokenHooks, or use BrokenHookFuncs.
+	// BrokenHooks is for WithBrokenHooks; see also fold.Follow. Embed UnimplementedBrokenHooks, or use BrokenHookFuncs.
 	BrokenHooks interface {
-		LoadBroken(context.Context, BrokenRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadBroken(context.Context, BrokenRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyBroken(context.Context, []BrokenEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedBrokenHooks()
 	}
@@ -273,7 +273,7 @@ func NewAccountWriter(b runtime.Bucket, opts ...runtime.WriterOption) AccountWri
 // ParseAccount parses one entry of the bucket. It needs no fold.
 func ParseAccount(r runtime.RawEntry) (AccountEvent, *runtime.Rejection) { return AccountDesc.Parse(r) }
 
-// WithAccountHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithAccountHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithAccountHooks(h AccountHooks) AccountOption {
 	return runtime.HooksOf[AccountHookFuncs](h, AccountHooks.LoadAccount, AccountHooks.ApplyAccount)
 }
@@ -431,7 +431,7 @@ func NewSecretWriter(b runtime.Bucket, opts ...runtime.WriterOption) SecretWrite
 // ParseSecret parses one entry of the bucket. It needs no fold.
 func ParseSecret(r runtime.RawEntry) (SecretEvent, *runtime.Rejection) { return SecretDesc.Parse(r) }
 
-// WithSecretHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithSecretHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithSecretHooks(h SecretHooks) SecretOption {
 	return runtime.HooksOf[SecretHookFuncs](h, SecretHooks.LoadSecret, SecretHooks.ApplySecret)
 }
@@ -589,7 +589,7 @@ func NewBrokenWriter(b runtime.Bucket, opts ...runtime.WriterOption) BrokenWrite
 // ParseBroken parses one entry of the bucket. It needs no fold.
 func ParseBroken(r runtime.RawEntry) (BrokenEvent, *runtime.Rejection) { return BrokenDesc.Parse(r) }
 
-// WithBrokenHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithBrokenHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithBrokenHooks(h BrokenHooks) BrokenOption {
 	return runtime.HooksOf[BrokenHookFuncs](h, BrokenHooks.LoadBroken, BrokenHooks.ApplyBroken)
 }

@@ -41,9 +41,9 @@ type (
 	HostPrefix = runtime.Prefix[HostKey]
 	// HostOption configures the table for a program that uses package runtime directly.
 	HostOption = runtime.TableOption
-	// HostHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedHostHooks, or use HostHookFuncs.
+	// HostHooks is for WithHostHooks; see also fold.Follow. Embed UnimplementedHostHooks, or use HostHookFuncs.
 	HostHooks interface {
-		LoadHost(context.Context, HostRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadHost(context.Context, HostRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyHost(context.Context, []HostEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedHostHooks()
 	}
@@ -82,9 +82,9 @@ type (
 	Host_SlotPrefix = runtime.Prefix[Host_SlotKey]
 	// Host_SlotOption configures the table for a program that uses package runtime directly.
 	Host_SlotOption = runtime.TableOption
-	// Host_SlotHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedHost_SlotHooks, or use Host_SlotHookFuncs.
+	// Host_SlotHooks is for WithHost_SlotHooks; see also fold.Follow. Embed UnimplementedHost_SlotHooks, or use Host_SlotHookFuncs.
 	Host_SlotHooks interface {
-		LoadHost_Slot(context.Context, Host_SlotRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadHost_Slot(context.Context, Host_SlotRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyHost_Slot(context.Context, []Host_SlotEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedHost_SlotHooks()
 	}
@@ -119,9 +119,9 @@ type (
 	OriginPrefix = runtime.Prefix[OriginKey]
 	// OriginOption configures the table for a program that uses package runtime directly.
 	OriginOption = runtime.TableOption
-	// OriginHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedOriginHooks, or use OriginHookFuncs.
+	// OriginHooks is for WithOriginHooks; see also fold.Follow. Embed UnimplementedOriginHooks, or use OriginHookFuncs.
 	OriginHooks interface {
-		LoadOrigin(context.Context, OriginRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadOrigin(context.Context, OriginRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyOrigin(context.Context, []OriginEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedOriginHooks()
 	}
@@ -275,7 +275,7 @@ func NewHostWriter(b runtime.Bucket, opts ...runtime.WriterOption) HostWriter {
 // ParseHost parses one entry of the bucket. It needs no fold.
 func ParseHost(r runtime.RawEntry) (HostEvent, *runtime.Rejection) { return HostDesc.Parse(r) }
 
-// WithHostHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithHostHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithHostHooks(h HostHooks) HostOption {
 	return runtime.HooksOf[HostHookFuncs](h, HostHooks.LoadHost, HostHooks.ApplyHost)
 }
@@ -440,7 +440,7 @@ func ParseHost_Slot(r runtime.RawEntry) (Host_SlotEvent, *runtime.Rejection) {
 	return Host_SlotDesc.Parse(r)
 }
 
-// WithHost_SlotHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithHost_SlotHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithHost_SlotHooks(h Host_SlotHooks) Host_SlotOption {
 	return runtime.HooksOf[Host_SlotHookFuncs](h, Host_SlotHooks.LoadHost_Slot, Host_SlotHooks.ApplyHost_Slot)
 }
@@ -600,7 +600,7 @@ func NewOriginWriter(b runtime.Bucket, opts ...runtime.WriterOption) OriginWrite
 // ParseOrigin parses one entry of the bucket. It needs no fold.
 func ParseOrigin(r runtime.RawEntry) (OriginEvent, *runtime.Rejection) { return OriginDesc.Parse(r) }
 
-// WithOriginHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithOriginHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithOriginHooks(h OriginHooks) OriginOption {
 	return runtime.HooksOf[OriginHookFuncs](h, OriginHooks.LoadOrigin, OriginHooks.ApplyOrigin)
 }

@@ -40,9 +40,9 @@ type (
 	UserPrefix = runtime.Prefix[UserKey]
 	// UserOption configures the table for a program that uses package runtime directly.
 	UserOption = runtime.TableOption
-	// UserHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedUserHooks, or use UserHookFuncs.
+	// UserHooks is for WithUserHooks; see also fold.Follow. Embed UnimplementedUserHooks, or use UserHookFuncs.
 	UserHooks interface {
-		LoadUser(context.Context, UserRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadUser(context.Context, UserRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyUser(context.Context, []UserEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedUserHooks()
 	}
@@ -187,7 +187,7 @@ func NewUserWriter(b runtime.Bucket, opts ...runtime.WriterOption) UserWriter {
 // ParseUser parses one entry of the bucket. It needs no fold.
 func ParseUser(r runtime.RawEntry) (UserEvent, *runtime.Rejection) { return UserDesc.Parse(r) }
 
-// WithUserHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithUserHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithUserHooks(h UserHooks) UserOption {
 	return runtime.HooksOf[UserHookFuncs](h, UserHooks.LoadUser, UserHooks.ApplyUser)
 }

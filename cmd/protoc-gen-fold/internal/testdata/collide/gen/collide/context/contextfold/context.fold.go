@@ -43,9 +43,9 @@ type (
 	ItemPrefix = runtime.Prefix[ItemKey]
 	// ItemOption configures the table for a program that uses package runtime directly.
 	ItemOption = runtime.TableOption
-	// ItemHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedItemHooks, or use ItemHookFuncs.
+	// ItemHooks is for WithItemHooks; see also fold.Follow. Embed UnimplementedItemHooks, or use ItemHookFuncs.
 	ItemHooks interface {
-		LoadItem(context.Context, ItemRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadItem(context.Context, ItemRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyItem(context.Context, []ItemEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedItemHooks()
 	}
@@ -193,7 +193,7 @@ func NewItemWriter(b runtime.Bucket, opts ...runtime.WriterOption) ItemWriter {
 // ParseItem parses one entry of the bucket. It needs no fold.
 func ParseItem(r runtime.RawEntry) (ItemEvent, *runtime.Rejection) { return ItemDesc.Parse(r) }
 
-// WithItemHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithItemHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithItemHooks(h ItemHooks) ItemOption {
 	return runtime.HooksOf[ItemHookFuncs](h, ItemHooks.LoadItem, ItemHooks.ApplyItem)
 }

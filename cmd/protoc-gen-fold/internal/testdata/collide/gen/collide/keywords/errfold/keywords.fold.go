@@ -44,9 +44,9 @@ type (
 	WordPrefix = runtime.Prefix[WordKey]
 	// WordOption configures the table for a program that uses package runtime directly.
 	WordOption = runtime.TableOption
-	// WordHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedWordHooks, or use WordHookFuncs.
+	// WordHooks is for WithWordHooks; see also fold.Follow. Embed UnimplementedWordHooks, or use WordHookFuncs.
 	WordHooks interface {
-		LoadWord(context.Context, WordRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadWord(context.Context, WordRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyWord(context.Context, []WordEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedWordHooks()
 	}
@@ -82,9 +82,9 @@ type (
 	NamePrefix = runtime.Prefix[NameKey]
 	// NameOption configures the table for a program that uses package runtime directly.
 	NameOption = runtime.TableOption
-	// NameHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedNameHooks, or use NameHookFuncs.
+	// NameHooks is for WithNameHooks; see also fold.Follow. Embed UnimplementedNameHooks, or use NameHookFuncs.
 	NameHooks interface {
-		LoadName(context.Context, NameRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadName(context.Context, NameRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyName(context.Context, []NameEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedNameHooks()
 	}
@@ -125,9 +125,9 @@ type (
 	ImportPrefix = runtime.Prefix[ImportKey]
 	// ImportOption configures the table for a program that uses package runtime directly.
 	ImportOption = runtime.TableOption
-	// ImportHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedImportHooks, or use ImportHookFuncs.
+	// ImportHooks is for WithImportHooks; see also fold.Follow. Embed UnimplementedImportHooks, or use ImportHookFuncs.
 	ImportHooks interface {
-		LoadImport(context.Context, ImportRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadImport(context.Context, ImportRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyImport(context.Context, []ImportEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedImportHooks()
 	}
@@ -162,9 +162,9 @@ type (
 	GetPrefix = runtime.Prefix[GetKey]
 	// GetOption configures the table for a program that uses package runtime directly.
 	GetOption = runtime.TableOption
-	// GetHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedGetHooks, or use GetHookFuncs.
+	// GetHooks is for WithGetHooks; see also fold.Follow. Embed UnimplementedGetHooks, or use GetHookFuncs.
 	GetHooks interface {
-		LoadGet(context.Context, GetRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadGet(context.Context, GetRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyGet(context.Context, []GetEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedGetHooks()
 	}
@@ -341,7 +341,7 @@ func NewWordWriter(b runtime.Bucket, opts ...runtime.WriterOption) WordWriter {
 // ParseWord parses one entry of the bucket. It needs no fold.
 func ParseWord(r runtime.RawEntry) (WordEvent, *runtime.Rejection) { return WordDesc.Parse(r) }
 
-// WithWordHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithWordHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithWordHooks(h WordHooks) WordOption {
 	return runtime.HooksOf[WordHookFuncs](h, WordHooks.LoadWord, WordHooks.ApplyWord)
 }
@@ -510,7 +510,7 @@ func NewNameWriter(b runtime.Bucket, opts ...runtime.WriterOption) NameWriter {
 // ParseName parses one entry of the bucket. It needs no fold.
 func ParseName(r runtime.RawEntry) (NameEvent, *runtime.Rejection) { return NameDesc.Parse(r) }
 
-// WithNameHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithNameHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithNameHooks(h NameHooks) NameOption {
 	return runtime.HooksOf[NameHookFuncs](h, NameHooks.LoadName, NameHooks.ApplyName)
 }
@@ -684,7 +684,7 @@ func NewImportWriter(b runtime.Bucket, opts ...runtime.WriterOption) ImportWrite
 // ParseImport parses one entry of the bucket. It needs no fold.
 func ParseImport(r runtime.RawEntry) (ImportEvent, *runtime.Rejection) { return ImportDesc.Parse(r) }
 
-// WithImportHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithImportHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithImportHooks(h ImportHooks) ImportOption {
 	return runtime.HooksOf[ImportHookFuncs](h, ImportHooks.LoadImport, ImportHooks.ApplyImport)
 }
@@ -843,7 +843,7 @@ func NewGetWriter(b runtime.Bucket, opts ...runtime.WriterOption) GetWriter {
 // ParseGet parses one entry of the bucket. It needs no fold.
 func ParseGet(r runtime.RawEntry) (GetEvent, *runtime.Rejection) { return GetDesc.Parse(r) }
 
-// WithGetHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithGetHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithGetHooks(h GetHooks) GetOption {
 	return runtime.HooksOf[GetHookFuncs](h, GetHooks.LoadGet, GetHooks.ApplyGet)
 }

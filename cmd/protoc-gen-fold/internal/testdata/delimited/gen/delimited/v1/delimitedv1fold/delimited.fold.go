@@ -40,9 +40,9 @@ type (
 	RunPrefix = runtime.Prefix[RunKey]
 	// RunOption configures the table for a program that uses package runtime directly.
 	RunOption = runtime.TableOption
-	// RunHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedRunHooks, or use RunHookFuncs.
+	// RunHooks is for WithRunHooks; see also fold.Follow. Embed UnimplementedRunHooks, or use RunHookFuncs.
 	RunHooks interface {
-		LoadRun(context.Context, RunRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadRun(context.Context, RunRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyRun(context.Context, []RunEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedRunHooks()
 	}
@@ -228,7 +228,7 @@ func NewRunWriter(b runtime.Bucket, opts ...runtime.WriterOption) RunWriter {
 // ParseRun parses one entry of the bucket. It needs no fold.
 func ParseRun(r runtime.RawEntry) (RunEvent, *runtime.Rejection) { return RunDesc.Parse(r) }
 
-// WithRunHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithRunHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithRunHooks(h RunHooks) RunOption {
 	return runtime.HooksOf[RunHookFuncs](h, RunHooks.LoadRun, RunHooks.ApplyRun)
 }

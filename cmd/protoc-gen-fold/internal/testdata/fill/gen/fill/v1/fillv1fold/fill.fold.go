@@ -47,9 +47,9 @@ type (
 	EntryPrefix = runtime.Prefix[EntryKey]
 	// EntryOption configures the table for a program that uses package runtime directly.
 	EntryOption = runtime.TableOption
-	// EntryHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedEntryHooks, or use EntryHookFuncs.
+	// EntryHooks is for WithEntryHooks; see also fold.Follow. Embed UnimplementedEntryHooks, or use EntryHookFuncs.
 	EntryHooks interface {
-		LoadEntry(context.Context, EntryRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadEntry(context.Context, EntryRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyEntry(context.Context, []EntryEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedEntryHooks()
 	}
@@ -84,9 +84,9 @@ type (
 	OnlyPrefix = runtime.Prefix[OnlyKey]
 	// OnlyOption configures the table for a program that uses package runtime directly.
 	OnlyOption = runtime.TableOption
-	// OnlyHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedOnlyHooks, or use OnlyHookFuncs.
+	// OnlyHooks is for WithOnlyHooks; see also fold.Follow. Embed UnimplementedOnlyHooks, or use OnlyHookFuncs.
 	OnlyHooks interface {
-		LoadOnly(context.Context, OnlyRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadOnly(context.Context, OnlyRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyOnly(context.Context, []OnlyEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedOnlyHooks()
 	}
@@ -270,7 +270,7 @@ func NewEntryWriter(b runtime.Bucket, opts ...runtime.WriterOption) EntryWriter 
 // ParseEntry parses one entry of the bucket. It needs no fold.
 func ParseEntry(r runtime.RawEntry) (EntryEvent, *runtime.Rejection) { return EntryDesc.Parse(r) }
 
-// WithEntryHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithEntryHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithEntryHooks(h EntryHooks) EntryOption {
 	return runtime.HooksOf[EntryHookFuncs](h, EntryHooks.LoadEntry, EntryHooks.ApplyEntry)
 }
@@ -426,7 +426,7 @@ func NewOnlyWriter(b runtime.Bucket, opts ...runtime.WriterOption) OnlyWriter {
 // ParseOnly parses one entry of the bucket. It needs no fold.
 func ParseOnly(r runtime.RawEntry) (OnlyEvent, *runtime.Rejection) { return OnlyDesc.Parse(r) }
 
-// WithOnlyHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithOnlyHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithOnlyHooks(h OnlyHooks) OnlyOption {
 	return runtime.HooksOf[OnlyHookFuncs](h, OnlyHooks.LoadOnly, OnlyHooks.ApplyOnly)
 }

@@ -47,9 +47,9 @@ type (
 	PlainPrefix = runtime.Prefix[PlainKey]
 	// PlainOption configures the table for a program that uses package runtime directly.
 	PlainOption = runtime.TableOption
-	// PlainHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedPlainHooks, or use PlainHookFuncs.
+	// PlainHooks is for WithPlainHooks; see also fold.Follow. Embed UnimplementedPlainHooks, or use PlainHookFuncs.
 	PlainHooks interface {
-		LoadPlain(context.Context, PlainRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadPlain(context.Context, PlainRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyPlain(context.Context, []PlainEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedPlainHooks()
 	}
@@ -88,9 +88,9 @@ type (
 	MomentPrefix = runtime.Prefix[MomentKey]
 	// MomentOption configures the table for a program that uses package runtime directly.
 	MomentOption = runtime.TableOption
-	// MomentHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedMomentHooks, or use MomentHookFuncs.
+	// MomentHooks is for WithMomentHooks; see also fold.Follow. Embed UnimplementedMomentHooks, or use MomentHookFuncs.
 	MomentHooks interface {
-		LoadMoment(context.Context, MomentRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadMoment(context.Context, MomentRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyMoment(context.Context, []MomentEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedMomentHooks()
 	}
@@ -131,9 +131,9 @@ type (
 	FilledPrefix = runtime.Prefix[FilledKey]
 	// FilledOption configures the table for a program that uses package runtime directly.
 	FilledOption = runtime.TableOption
-	// FilledHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedFilledHooks, or use FilledHookFuncs.
+	// FilledHooks is for WithFilledHooks; see also fold.Follow. Embed UnimplementedFilledHooks, or use FilledHookFuncs.
 	FilledHooks interface {
-		LoadFilled(context.Context, FilledRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadFilled(context.Context, FilledRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyFilled(context.Context, []FilledEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedFilledHooks()
 	}
@@ -174,9 +174,9 @@ type (
 	LeasePrefix = runtime.Prefix[LeaseKey]
 	// LeaseOption configures the table for a program that uses package runtime directly.
 	LeaseOption = runtime.TableOption
-	// LeaseHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedLeaseHooks, or use LeaseHookFuncs.
+	// LeaseHooks is for WithLeaseHooks; see also fold.Follow. Embed UnimplementedLeaseHooks, or use LeaseHookFuncs.
 	LeaseHooks interface {
-		LoadLease(context.Context, LeaseRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadLease(context.Context, LeaseRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyLease(context.Context, []LeaseEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedLeaseHooks()
 	}
@@ -220,9 +220,9 @@ type (
 	BlobPrefix = runtime.Prefix[BlobKey]
 	// BlobOption configures the table for a program that uses package runtime directly.
 	BlobOption = runtime.TableOption
-	// BlobHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedBlobHooks, or use BlobHookFuncs.
+	// BlobHooks is for WithBlobHooks; see also fold.Follow. Embed UnimplementedBlobHooks, or use BlobHookFuncs.
 	BlobHooks interface {
-		LoadBlob(context.Context, BlobRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadBlob(context.Context, BlobRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyBlob(context.Context, []BlobEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedBlobHooks()
 	}
@@ -261,9 +261,9 @@ type (
 	MixedPrefix = runtime.Prefix[MixedKey]
 	// MixedOption configures the table for a program that uses package runtime directly.
 	MixedOption = runtime.TableOption
-	// MixedHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedMixedHooks, or use MixedHookFuncs.
+	// MixedHooks is for WithMixedHooks; see also fold.Follow. Embed UnimplementedMixedHooks, or use MixedHookFuncs.
 	MixedHooks interface {
-		LoadMixed(context.Context, MixedRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadMixed(context.Context, MixedRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyMixed(context.Context, []MixedEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedMixedHooks()
 	}
@@ -471,7 +471,7 @@ func NewPlainWriter(b runtime.Bucket, opts ...runtime.WriterOption) PlainWriter 
 // ParsePlain parses one entry of the bucket. It needs no fold.
 func ParsePlain(r runtime.RawEntry) (PlainEvent, *runtime.Rejection) { return PlainDesc.Parse(r) }
 
-// WithPlainHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithPlainHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithPlainHooks(h PlainHooks) PlainOption {
 	return runtime.HooksOf[PlainHookFuncs](h, PlainHooks.LoadPlain, PlainHooks.ApplyPlain)
 }
@@ -647,7 +647,7 @@ func NewMomentWriter(b runtime.Bucket, opts ...runtime.WriterOption) MomentWrite
 // ParseMoment parses one entry of the bucket. It needs no fold.
 func ParseMoment(r runtime.RawEntry) (MomentEvent, *runtime.Rejection) { return MomentDesc.Parse(r) }
 
-// WithMomentHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithMomentHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithMomentHooks(h MomentHooks) MomentOption {
 	return runtime.HooksOf[MomentHookFuncs](h, MomentHooks.LoadMoment, MomentHooks.ApplyMoment)
 }
@@ -829,7 +829,7 @@ func NewFilledWriter(b runtime.Bucket, opts ...runtime.WriterOption) FilledWrite
 // ParseFilled parses one entry of the bucket. It needs no fold.
 func ParseFilled(r runtime.RawEntry) (FilledEvent, *runtime.Rejection) { return FilledDesc.Parse(r) }
 
-// WithFilledHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithFilledHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithFilledHooks(h FilledHooks) FilledOption {
 	return runtime.HooksOf[FilledHookFuncs](h, FilledHooks.LoadFilled, FilledHooks.ApplyFilled)
 }
@@ -1017,7 +1017,7 @@ func NewLeaseWriter(b runtime.Bucket, opts ...runtime.WriterOption) LeaseWriter 
 // ParseLease parses one entry of the bucket. It needs no fold.
 func ParseLease(r runtime.RawEntry) (LeaseEvent, *runtime.Rejection) { return LeaseDesc.Parse(r) }
 
-// WithLeaseHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithLeaseHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithLeaseHooks(h LeaseHooks) LeaseOption {
 	return runtime.HooksOf[LeaseHookFuncs](h, LeaseHooks.LoadLease, LeaseHooks.ApplyLease)
 }
@@ -1196,7 +1196,7 @@ func NewBlobWriter(b runtime.Bucket, opts ...runtime.WriterOption) BlobWriter {
 // ParseBlob parses one entry of the bucket. It needs no fold.
 func ParseBlob(r runtime.RawEntry) (BlobEvent, *runtime.Rejection) { return BlobDesc.Parse(r) }
 
-// WithBlobHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithBlobHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithBlobHooks(h BlobHooks) BlobOption {
 	return runtime.HooksOf[BlobHookFuncs](h, BlobHooks.LoadBlob, BlobHooks.ApplyBlob)
 }
@@ -1359,7 +1359,7 @@ func NewMixedWriter(b runtime.Bucket, opts ...runtime.WriterOption) MixedWriter 
 // ParseMixed parses one entry of the bucket. It needs no fold.
 func ParseMixed(r runtime.RawEntry) (MixedEvent, *runtime.Rejection) { return MixedDesc.Parse(r) }
 
-// WithMixedHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithMixedHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithMixedHooks(h MixedHooks) MixedOption {
 	return runtime.HooksOf[MixedHookFuncs](h, MixedHooks.LoadMixed, MixedHooks.ApplyMixed)
 }

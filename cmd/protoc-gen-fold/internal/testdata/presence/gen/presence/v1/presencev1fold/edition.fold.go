@@ -43,9 +43,9 @@ type (
 	EditionPrefix = runtime.Prefix[EditionKey]
 	// EditionOption configures the table for a program that uses package runtime directly.
 	EditionOption = runtime.TableOption
-	// EditionHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedEditionHooks, or use EditionHookFuncs.
+	// EditionHooks is for WithEditionHooks; see also fold.Follow. Embed UnimplementedEditionHooks, or use EditionHookFuncs.
 	EditionHooks interface {
-		LoadEdition(context.Context, EditionRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadEdition(context.Context, EditionRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyEdition(context.Context, []EditionEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedEditionHooks()
 	}
@@ -207,7 +207,7 @@ func NewEditionWriter(b runtime.Bucket, opts ...runtime.WriterOption) EditionWri
 // ParseEdition parses one entry of the bucket. It needs no fold.
 func ParseEdition(r runtime.RawEntry) (EditionEvent, *runtime.Rejection) { return EditionDesc.Parse(r) }
 
-// WithEditionHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithEditionHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithEditionHooks(h EditionHooks) EditionOption {
 	return runtime.HooksOf[EditionHookFuncs](h, EditionHooks.LoadEdition, EditionHooks.ApplyEdition)
 }

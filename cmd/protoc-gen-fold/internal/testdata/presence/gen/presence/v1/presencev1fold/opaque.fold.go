@@ -43,9 +43,9 @@ type (
 	OpaquePrefix = runtime.Prefix[OpaqueKey]
 	// OpaqueOption configures the table for a program that uses package runtime directly.
 	OpaqueOption = runtime.TableOption
-	// OpaqueHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedOpaqueHooks, or use OpaqueHookFuncs.
+	// OpaqueHooks is for WithOpaqueHooks; see also fold.Follow. Embed UnimplementedOpaqueHooks, or use OpaqueHookFuncs.
 	OpaqueHooks interface {
-		LoadOpaque(context.Context, OpaqueRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadOpaque(context.Context, OpaqueRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyOpaque(context.Context, []OpaqueEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedOpaqueHooks()
 	}
@@ -196,7 +196,7 @@ func NewOpaqueWriter(b runtime.Bucket, opts ...runtime.WriterOption) OpaqueWrite
 // ParseOpaque parses one entry of the bucket. It needs no fold.
 func ParseOpaque(r runtime.RawEntry) (OpaqueEvent, *runtime.Rejection) { return OpaqueDesc.Parse(r) }
 
-// WithOpaqueHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithOpaqueHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithOpaqueHooks(h OpaqueHooks) OpaqueOption {
 	return runtime.HooksOf[OpaqueHookFuncs](h, OpaqueHooks.LoadOpaque, OpaqueHooks.ApplyOpaque)
 }

@@ -40,9 +40,9 @@ type (
 	ThreePrefix = runtime.Prefix[ThreeKey]
 	// ThreeOption configures the table for a program that uses package runtime directly.
 	ThreeOption = runtime.TableOption
-	// ThreeHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedThreeHooks, or use ThreeHookFuncs.
+	// ThreeHooks is for WithThreeHooks; see also fold.Follow. Embed UnimplementedThreeHooks, or use ThreeHookFuncs.
 	ThreeHooks interface {
-		LoadThree(context.Context, ThreeRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadThree(context.Context, ThreeRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyThree(context.Context, []ThreeEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedThreeHooks()
 	}
@@ -191,7 +191,7 @@ func NewThreeWriter(b runtime.Bucket, opts ...runtime.WriterOption) ThreeWriter 
 // ParseThree parses one entry of the bucket. It needs no fold.
 func ParseThree(r runtime.RawEntry) (ThreeEvent, *runtime.Rejection) { return ThreeDesc.Parse(r) }
 
-// WithThreeHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithThreeHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithThreeHooks(h ThreeHooks) ThreeOption {
 	return runtime.HooksOf[ThreeHookFuncs](h, ThreeHooks.LoadThree, ThreeHooks.ApplyThree)
 }

@@ -44,9 +44,9 @@ type (
 	TwoPrefix = runtime.Prefix[TwoKey]
 	// TwoOption configures the table for a program that uses package runtime directly.
 	TwoOption = runtime.TableOption
-	// TwoHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedTwoHooks, or use TwoHookFuncs.
+	// TwoHooks is for WithTwoHooks; see also fold.Follow. Embed UnimplementedTwoHooks, or use TwoHookFuncs.
 	TwoHooks interface {
-		LoadTwo(context.Context, TwoRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadTwo(context.Context, TwoRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyTwo(context.Context, []TwoEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedTwoHooks()
 	}
@@ -202,7 +202,7 @@ func NewTwoWriter(b runtime.Bucket, opts ...runtime.WriterOption) TwoWriter {
 // ParseTwo parses one entry of the bucket. It needs no fold.
 func ParseTwo(r runtime.RawEntry) (TwoEvent, *runtime.Rejection) { return TwoDesc.Parse(r) }
 
-// WithTwoHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithTwoHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithTwoHooks(h TwoHooks) TwoOption {
 	return runtime.HooksOf[TwoHookFuncs](h, TwoHooks.LoadTwo, TwoHooks.ApplyTwo)
 }

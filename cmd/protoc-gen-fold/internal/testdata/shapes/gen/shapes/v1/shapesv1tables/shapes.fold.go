@@ -40,9 +40,9 @@ type (
 	SettingsPrefix = runtime.Prefix[SettingsKey]
 	// SettingsOption configures the table for a program that uses package runtime directly.
 	SettingsOption = runtime.TableOption
-	// SettingsHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedSettingsHooks, or use SettingsHookFuncs.
+	// SettingsHooks is for WithSettingsHooks; see also fold.Follow. Embed UnimplementedSettingsHooks, or use SettingsHookFuncs.
 	SettingsHooks interface {
-		LoadSettings(context.Context, SettingsRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadSettings(context.Context, SettingsRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplySettings(context.Context, []SettingsEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedSettingsHooks()
 	}
@@ -77,9 +77,9 @@ type (
 	BlobPrefix = runtime.Prefix[BlobKey]
 	// BlobOption configures the table for a program that uses package runtime directly.
 	BlobOption = runtime.TableOption
-	// BlobHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedBlobHooks, or use BlobHookFuncs.
+	// BlobHooks is for WithBlobHooks; see also fold.Follow. Embed UnimplementedBlobHooks, or use BlobHookFuncs.
 	BlobHooks interface {
-		LoadBlob(context.Context, BlobRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadBlob(context.Context, BlobRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyBlob(context.Context, []BlobEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedBlobHooks()
 	}
@@ -114,9 +114,9 @@ type (
 	TreePrefix = runtime.Prefix[TreeKey]
 	// TreeOption configures the table for a program that uses package runtime directly.
 	TreeOption = runtime.TableOption
-	// TreeHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedTreeHooks, or use TreeHookFuncs.
+	// TreeHooks is for WithTreeHooks; see also fold.Follow. Embed UnimplementedTreeHooks, or use TreeHookFuncs.
 	TreeHooks interface {
-		LoadTree(context.Context, TreeRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadTree(context.Context, TreeRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyTree(context.Context, []TreeEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedTreeHooks()
 	}
@@ -151,9 +151,9 @@ type (
 	MetaPrefix = runtime.Prefix[MetaKey]
 	// MetaOption configures the table for a program that uses package runtime directly.
 	MetaOption = runtime.TableOption
-	// MetaHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedMetaHooks, or use MetaHookFuncs.
+	// MetaHooks is for WithMetaHooks; see also fold.Follow. Embed UnimplementedMetaHooks, or use MetaHookFuncs.
 	MetaHooks interface {
-		LoadMeta(context.Context, MetaRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadMeta(context.Context, MetaRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyMeta(context.Context, []MetaEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedMetaHooks()
 	}
@@ -192,9 +192,9 @@ type (
 	LeafPrefix = runtime.Prefix[LeafKey]
 	// LeafOption configures the table for a program that uses package runtime directly.
 	LeafOption = runtime.TableOption
-	// LeafHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedLeafHooks, or use LeafHookFuncs.
+	// LeafHooks is for WithLeafHooks; see also fold.Follow. Embed UnimplementedLeafHooks, or use LeafHookFuncs.
 	LeafHooks interface {
-		LoadLeaf(context.Context, LeafRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadLeaf(context.Context, LeafRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyLeaf(context.Context, []LeafEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedLeafHooks()
 	}
@@ -355,7 +355,7 @@ func ParseSettings(r runtime.RawEntry) (SettingsEvent, *runtime.Rejection) {
 	return SettingsDesc.Parse(r)
 }
 
-// WithSettingsHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithSettingsHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithSettingsHooks(h SettingsHooks) SettingsOption {
 	return runtime.HooksOf[SettingsHookFuncs](h, SettingsHooks.LoadSettings, SettingsHooks.ApplySettings)
 }
@@ -520,7 +520,7 @@ func NewBlobWriter(b runtime.Bucket, opts ...runtime.WriterOption) BlobWriter {
 // ParseBlob parses one entry of the bucket. It needs no fold.
 func ParseBlob(r runtime.RawEntry) (BlobEvent, *runtime.Rejection) { return BlobDesc.Parse(r) }
 
-// WithBlobHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithBlobHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithBlobHooks(h BlobHooks) BlobOption {
 	return runtime.HooksOf[BlobHookFuncs](h, BlobHooks.LoadBlob, BlobHooks.ApplyBlob)
 }
@@ -682,7 +682,7 @@ func NewTreeWriter(b runtime.Bucket, opts ...runtime.WriterOption) TreeWriter {
 // ParseTree parses one entry of the bucket. It needs no fold.
 func ParseTree(r runtime.RawEntry) (TreeEvent, *runtime.Rejection) { return TreeDesc.Parse(r) }
 
-// WithTreeHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithTreeHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithTreeHooks(h TreeHooks) TreeOption {
 	return runtime.HooksOf[TreeHookFuncs](h, TreeHooks.LoadTree, TreeHooks.ApplyTree)
 }
@@ -846,7 +846,7 @@ func NewMetaWriter(b runtime.Bucket, opts ...runtime.WriterOption) MetaWriter {
 // ParseMeta parses one entry of the bucket. It needs no fold.
 func ParseMeta(r runtime.RawEntry) (MetaEvent, *runtime.Rejection) { return MetaDesc.Parse(r) }
 
-// WithMetaHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithMetaHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithMetaHooks(h MetaHooks) MetaOption {
 	return runtime.HooksOf[MetaHookFuncs](h, MetaHooks.LoadMeta, MetaHooks.ApplyMeta)
 }
@@ -1012,7 +1012,7 @@ func NewLeafWriter(b runtime.Bucket, opts ...runtime.WriterOption) LeafWriter {
 // ParseLeaf parses one entry of the bucket. It needs no fold.
 func ParseLeaf(r runtime.RawEntry) (LeafEvent, *runtime.Rejection) { return LeafDesc.Parse(r) }
 
-// WithLeafHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithLeafHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithLeafHooks(h LeafHooks) LeafOption {
 	return runtime.HooksOf[LeafHookFuncs](h, LeafHooks.LoadLeaf, LeafHooks.ApplyLeaf)
 }

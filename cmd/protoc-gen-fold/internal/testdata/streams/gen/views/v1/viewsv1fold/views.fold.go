@@ -44,9 +44,9 @@ type (
 	DecidePrefix = runtime.Prefix[DecideKey]
 	// DecideOption configures the table for a program that uses package runtime directly.
 	DecideOption = runtime.TableOption
-	// DecideHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedDecideHooks, or use DecideHookFuncs.
+	// DecideHooks is for WithDecideHooks; see also fold.Follow. Embed UnimplementedDecideHooks, or use DecideHookFuncs.
 	DecideHooks interface {
-		LoadDecide(context.Context, DecideRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadDecide(context.Context, DecideRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyDecide(context.Context, []DecideEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedDecideHooks()
 	}
@@ -82,9 +82,9 @@ type (
 	OrderPrefix = runtime.Prefix[OrderKey]
 	// OrderOption configures the table for a program that uses package runtime directly.
 	OrderOption = runtime.TableOption
-	// OrderHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedOrderHooks, or use OrderHookFuncs.
+	// OrderHooks is for WithOrderHooks; see also fold.Follow. Embed UnimplementedOrderHooks, or use OrderHookFuncs.
 	OrderHooks interface {
-		LoadOrder(context.Context, OrderRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadOrder(context.Context, OrderRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyOrder(context.Context, []OrderEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedOrderHooks()
 	}
@@ -191,7 +191,7 @@ func (t DecideTable) At(s *runtime.Snapshot) DecideTable { return DecideTable{t.
 // ParseDecide parses one entry of the bucket. It needs no fold.
 func ParseDecide(r runtime.RawEntry) (DecideEvent, *runtime.Rejection) { return DecideDesc.Parse(r) }
 
-// WithDecideHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithDecideHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithDecideHooks(h DecideHooks) DecideOption {
 	return runtime.HooksOf[DecideHookFuncs](h, DecideHooks.LoadDecide, DecideHooks.ApplyDecide)
 }
@@ -347,7 +347,7 @@ func NewOrderWriter(b runtime.Bucket, opts ...runtime.WriterOption) OrderWriter 
 // ParseOrder parses one entry of the bucket. It needs no fold.
 func ParseOrder(r runtime.RawEntry) (OrderEvent, *runtime.Rejection) { return OrderDesc.Parse(r) }
 
-// WithOrderHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithOrderHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithOrderHooks(h OrderHooks) OrderOption {
 	return runtime.HooksOf[OrderHookFuncs](h, OrderHooks.LoadOrder, OrderHooks.ApplyOrder)
 }

@@ -41,9 +41,9 @@ type (
 	TextPrefix = runtime.Prefix[TextKey]
 	// TextOption configures the table for a program that uses package runtime directly.
 	TextOption = runtime.TableOption
-	// TextHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedTextHooks, or use TextHookFuncs.
+	// TextHooks is for WithTextHooks; see also fold.Follow. Embed UnimplementedTextHooks, or use TextHookFuncs.
 	TextHooks interface {
-		LoadText(context.Context, TextRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadText(context.Context, TextRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyText(context.Context, []TextEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedTextHooks()
 	}
@@ -83,9 +83,9 @@ type (
 	NumberPrefix = runtime.Prefix[NumberKey]
 	// NumberOption configures the table for a program that uses package runtime directly.
 	NumberOption = runtime.TableOption
-	// NumberHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedNumberHooks, or use NumberHookFuncs.
+	// NumberHooks is for WithNumberHooks; see also fold.Follow. Embed UnimplementedNumberHooks, or use NumberHookFuncs.
 	NumberHooks interface {
-		LoadNumber(context.Context, NumberRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadNumber(context.Context, NumberRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyNumber(context.Context, []NumberEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedNumberHooks()
 	}
@@ -125,9 +125,9 @@ type (
 	WidePrefix = runtime.Prefix[WideKey]
 	// WideOption configures the table for a program that uses package runtime directly.
 	WideOption = runtime.TableOption
-	// WideHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedWideHooks, or use WideHookFuncs.
+	// WideHooks is for WithWideHooks; see also fold.Follow. Embed UnimplementedWideHooks, or use WideHookFuncs.
 	WideHooks interface {
-		LoadWide(context.Context, WideRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadWide(context.Context, WideRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyWide(context.Context, []WideEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedWideHooks()
 	}
@@ -167,9 +167,9 @@ type (
 	ChoicePrefix = runtime.Prefix[ChoiceKey]
 	// ChoiceOption configures the table for a program that uses package runtime directly.
 	ChoiceOption = runtime.TableOption
-	// ChoiceHooks is for fold.Hooks or a runtime.Builder; see also fold.Follow. Embed UnimplementedChoiceHooks, or use ChoiceHookFuncs.
+	// ChoiceHooks is for WithChoiceHooks; see also fold.Follow. Embed UnimplementedChoiceHooks, or use ChoiceHookFuncs.
 	ChoiceHooks interface {
-		LoadChoice(context.Context, ChoiceRows) error     // the rows on disk, before the first apply; repeated if it fails
+		LoadChoice(context.Context, ChoiceRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyChoice(context.Context, []ChoiceEvent) error // the changes, in revision order, before they are committed
 		mustEmbedUnimplementedChoiceHooks()
 	}
@@ -347,7 +347,7 @@ func NewTextWriter(b runtime.Bucket, opts ...runtime.WriterOption) TextWriter {
 // ParseText parses one entry of the bucket. It needs no fold.
 func ParseText(r runtime.RawEntry) (TextEvent, *runtime.Rejection) { return TextDesc.Parse(r) }
 
-// WithTextHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithTextHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithTextHooks(h TextHooks) TextOption {
 	return runtime.HooksOf[TextHookFuncs](h, TextHooks.LoadText, TextHooks.ApplyText)
 }
@@ -560,7 +560,7 @@ func NewNumberWriter(b runtime.Bucket, opts ...runtime.WriterOption) NumberWrite
 // ParseNumber parses one entry of the bucket. It needs no fold.
 func ParseNumber(r runtime.RawEntry) (NumberEvent, *runtime.Rejection) { return NumberDesc.Parse(r) }
 
-// WithNumberHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithNumberHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithNumberHooks(h NumberHooks) NumberOption {
 	return runtime.HooksOf[NumberHookFuncs](h, NumberHooks.LoadNumber, NumberHooks.ApplyNumber)
 }
@@ -732,7 +732,7 @@ func NewWideWriter(b runtime.Bucket, opts ...runtime.WriterOption) WideWriter {
 // ParseWide parses one entry of the bucket. It needs no fold.
 func ParseWide(r runtime.RawEntry) (WideEvent, *runtime.Rejection) { return WideDesc.Parse(r) }
 
-// WithWideHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithWideHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithWideHooks(h WideHooks) WideOption {
 	return runtime.HooksOf[WideHookFuncs](h, WideHooks.LoadWide, WideHooks.ApplyWide)
 }
@@ -905,7 +905,7 @@ func NewChoiceWriter(b runtime.Bucket, opts ...runtime.WriterOption) ChoiceWrite
 // ParseChoice parses one entry of the bucket. It needs no fold.
 func ParseChoice(r runtime.RawEntry) (ChoiceEvent, *runtime.Rejection) { return ChoiceDesc.Parse(r) }
 
-// WithChoiceHooks sets the table's hooks. With fold.Open, use fold.Hooks instead.
+// WithChoiceHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
 func WithChoiceHooks(h ChoiceHooks) ChoiceOption {
 	return runtime.HooksOf[ChoiceHookFuncs](h, ChoiceHooks.LoadChoice, ChoiceHooks.ApplyChoice)
 }

@@ -1,0 +1,65 @@
+package fold
+
+import (
+	"github.com/typedfold/fold/internal/fold/follower"
+	"github.com/typedfold/fold/internal/row/rowcodec"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// This file decides whether a table is unusable: the program's functions have rejected every row that the fold found at
+// its start. That points to a bad release, unless an earlier run had rejected the same values and was usable.
+
+// failAtStart notes that a function has rejected a row before the fold had caught up.
+func (t *table) failAtStart(key string) { t.failedAtStart.CompareAndSwap(nil, &key) }
+
+// isUnusable implements TableStatus.Unusable.
+func (t *table) isUnusable() bool {
+	return t.failedAtStart.Load() != nil && !t.hasServed.Load() && t.rejectedKeys.Load() > 0
+}
+
+// warnOfUnusable logs once for each table that it keeps the fold from being ready.
+func (k *tableSink) warnOfUnusable() {
+	for _, t := range k.tables {
+		key := t.failedAtStart.Load()
+		if key != nil && t.isUnusable() && !t.warnedOfUnusable.Swap(true) {
+			k.log.Warn("fold: not ready, since the program rejects every row of a table", "table", t.Name, "key", *key,
+				"hint", "roll the program back, or correct or delete the rows")
+		}
+	}
+}
+
+// appendUsableOp appends the op that maintains the record rowcodec.MetaUsable, if the commit needs one. rejected has
+// the keys that the commit rejects.
+func (k *tableSink) appendUsableOp(ops []store.Op, t *table, batches []*follower.Batch, rejected []string) []store.Op {
+	isJudged := (len(t.derivations) > 0 || len(t.followers) > 0) && t.Schema.From == ""
+	hasRejections := t.rejectedKeys.Load() > 0 || len(rejected) > 0
+	if !isJudged || !hasRejections {
+		return ops
+	}
+
+	var newest uint64
+	hasRestarted := false // the revisions are those of a changed log
+	for _, b := range batches {
+		for u := range t.updates(b) {
+			switch {
+			case b.Retried():
+			case b.Injected():
+				newest = max(newest, k.store.Cursor().Revision())
+			default:
+				newest = max(newest, u.Version.Seq())
+				hasRestarted = hasRestarted || u.Version.Seq() <= t.usableTo
+			}
+		}
+	}
+
+	isUsable := t.hasServed.Load() || (k.hydrated.Load() && !t.isUnusable())
+	switch {
+	case isUsable && newest > 0:
+		return append(ops, rowcodec.SetCounter(t.usableRecord(), newest))
+	case hasRestarted:
+		return append(ops, store.Op{Key: store.MetaKey(t.usableRecord()), Delete: true})
+	}
+	return ops
+}
+
+func (t *table) usableRecord() string { return rowcodec.MetaUsable + string(t.Schema.Message) }

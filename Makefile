@@ -37,7 +37,7 @@ RACE       = CGO_ENABLED=1 GORACE=halt_on_error=1 $(GO) test -race -vet=off $(TE
 test test-long testtools layouts luck luck-long race race-short checkgenerate vet api: export GOGC = 400
 
 # The last release, with which make api compares.
-RELEASED ?= 43d6fd43
+RELEASED ?= aefefe99
 
 .DEFAULT_GOAL := help
 

@@ -20,7 +20,7 @@ groups:
       # A node that has just started gets ten minutes to catch up.
       - record: fold:problem
         expr: fold_behind_seconds > 60 and fold_flush_failures == 0 and ignoring (state) (fold_state{state=~"live|hydrating"} == 1
-          or (fold_state{state="stuck"} == 1 and ignoring (state, part) fold:slow_hook))
+          or (fold_state{state="stuck"} == 1 and ignoring (state) max without (part) (fold:slow_hook)))
           unless (fold_behind_seconds <= 600 and ignoring (state) fold_state{state="hydrating"} == 1)
         labels: {problem: FoldBehind}
       - record: fold:problem

@@ -31,11 +31,11 @@ func serveHalfFull(t *testing.T) *httptest.Server {
 	s := testkit.Value(pebblestore.Open(t.TempDir(), pebblestore.Options{Durability: pebblestore.None, Logger: quiet}))
 	bucket := testkit.Value(natskv.Bind(ctx, js, "test", natskv.BucketConfig{}))
 	b := runtime.NewBuilder(bucket, s, runtime.Options{Logger: quiet})
-	settings := testkit.Value(ft.RegisterSettings(b))
+	tables := ft.Test.Bind(runtime.NewBinder(b, nil))
 	f := testkit.Value(b.Start(t.Context()))
 	t.Cleanup(func() { _ = f.Close() })
 	testkit.Eventually(t, "hydration", func() bool { return f.Status().Hydrated })
-	testkit.Value(settings.Put(ctx, &foldtestv1.Settings{}))
+	testkit.Value(tables.Settings.Put(ctx, &foldtestv1.Settings{}))
 
 	h := foldhttp.New(foldhttp.Options{})
 	h.Add(foldprom.Target{Fold: f})

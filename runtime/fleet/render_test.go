@@ -9,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/typedfold/fold/internal/sys/backoff"
@@ -88,7 +89,8 @@ func TestAWaitCoversRender(t *testing.T) {
 		testkit.Value(w.Wait(w.ctx, other)) // the function does not read that table
 		w.waitFor("1 applied, 1 failed to render")
 
-		results <- nil // the retry
+		results <- nil  // the retry
+		synctest.Wait() // until the function has returned
 		testkit.Value(w.waitFor("2 applied"))
 		testkit.Value(ft.NewHaltedWriter(w.bucket).Put(w.ctx, &foldtestv1.Halted{Id: []byte("y")}))
 		testkit.Value(w.waitFor("2 applied"))

@@ -162,6 +162,7 @@ func busyRowMutations() (all []modelcheck.Mutation) {
 		s.known.AgeLimit = s.log.Retention.AgeLimit.Nanoseconds()
 	})
 	add("the size limit is ignored", busyWhole, func(state busyState, s *busySeen) {
+		s.log.Retention.EvictsByLimit = false
 		s.log.Retention.AgeLimit = s.log.Retention.MaxAge
 		s.known.AgeLimit = int64(state.noted) * int64(time.Second)
 	})

@@ -132,7 +132,7 @@ func TestNodesNeedNoArtifactOfABusyBucketThatEvictsNothing(t *testing.T) {
 	}
 }
 
-// The bucket evicts by size, so a value of any age may be missing after each artifact.
+// The bucket has no room for a largest value, so it may have been full after each artifact.
 func TestNewNodeWaitsWhileExportsExpireAndSaysWhy(t *testing.T) {
 	testkit.Long(t)
 	p := parallelPeers(t)
@@ -150,7 +150,7 @@ func TestNewNodeWaitsWhileExportsExpireAndSaysWhy(t *testing.T) {
 		return strings.Contains(p.log.String(), "still waiting for an artifact")
 	})
 	for _, want := range []string{
-		"waiting for a peer to export", "may have evicted values after it", "part=download", "with a size limit",
+		"waiting for a peer to export", "may have evicted values after it", "part=download", "raise its size limit",
 	} {
 		if log := p.log.String(); !strings.Contains(log, want) {
 			t.Errorf("got the log %q, want %q in it", log, want)

@@ -115,7 +115,9 @@ func newKilling(t *testing.T, backend, place string, rng *rand.Rand) *killing {
 	f := &fleet{t: t, backend: backend, dir: t.TempDir(), scratch: t.TempDir()}
 	f.js, err = jetstream.New(nc)
 	testkit.Must(t, err)
-	f.bucket, err = natskv.Open(testkit.Context(t), f.js, "test", natskv.BucketConfig{MaxBytes: 64 << 20, DiscardOld: true})
+	// A single value could fill this bucket, so a node takes every gap for an eviction.
+	config := natskv.BucketConfig{MaxBytes: 1 << 20, DiscardOld: true}
+	f.bucket, err = natskv.Open(testkit.Context(t), f.js, "test", config)
 	testkit.Must(t, err)
 	f.leases, err = natskv.Open(testkit.Context(t), f.js, "leases", natskv.BucketConfig{})
 	testkit.Must(t, err)

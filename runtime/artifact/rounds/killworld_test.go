@@ -240,11 +240,14 @@ func (k *killing) storeOpens() {
 func (k *killing) wantClean() {
 	t := k.t
 	t.Helper()
+	own := []string{
+		storeFolder, storeFolder + ".lock", storeFolder + ".consumer", storeFolder + ".watermark", scratchFolder,
+	}
 	for _, folder := range []string{k.home, filepath.Join(k.home, scratchFolder)} {
 		left, err := os.ReadDir(folder)
 		testkit.Must(t, err)
 		for _, e := range left {
-			if folder != k.home || !slices.Contains([]string{storeFolder, storeFolder + ".lock", storeFolder + ".consumer", scratchFolder}, e.Name()) {
+			if folder != k.home || !slices.Contains(own, e.Name()) {
 				t.Errorf("%s holds %s", folder, e.Name())
 			}
 		}

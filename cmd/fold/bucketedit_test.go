@@ -61,15 +61,7 @@ func TestServersEditInAClusterKeepsTheCreationTime(t *testing.T) {
 		d.expect(0, "create edge --replicas 3 --with none")
 		created := d.info("KV_edge").Created
 		restart := func() {
-			for _, p := range c {
-				p.Stop()
-			}
-			for _, p := range c {
-				testkit.Must(t, p.Restart(v))
-			}
-			testkit.Must(t, c.Wait())
-			_, err := c.Leader("KV_edge")
-			testkit.Must(t, err)
+			testkit.Must(t, c.RestartAll(v, "KV_edge"))
 			d = newDesk(t, c.URL())
 		}
 		restart()

@@ -59,9 +59,19 @@ func (b *Bucket) command(verb string, flags ...string) string {
 // nameAndFlags returns the bucket's name, followed by the flags with which a command reaches it.
 func (b *Bucket) nameAndFlags() string { return b.name + jsapi.FlagText(jsapi.Prefix(b.js)) }
 
+// The words by which a hint is known to change settings.
+const (
+	fixFlag    = "--fix"
+	yesFlag    = "--yes"
+	streamEdit = "nats stream edit"
+)
+
+// editCommand returns a call of the nats command, for a setting that fold bucket has no flag for.
+func (b *Bucket) editCommand(flag string) string { return streamEdit + " " + b.stream + " " + flag }
+
 // fixCommand returns a call of fold bucket check --fix.
 func (b *Bucket) fixCommand(flags ...string) string {
-	return b.command("check", append([]string{"--fix"}, flags...)...)
+	return b.command("check", append([]string{fixFlag}, flags...)...)
 }
 
 const (
@@ -112,7 +122,8 @@ func (b *Bucket) String() string {
 	return fmt.Sprintf("bucket %q", b.name)
 }
 
-// update changes some settings, by their names in JSON. It returns once the replicas have the bucket's contents.
+// update changes some settings, by their names in JSON. If that gives the bucket other replicas, it returns once they
+// have its contents.
 func (b *Bucket) update(ctx context.Context, changes map[string]any) error {
 	if err := b.checkKnown(ctx, changes); err != nil {
 		return err
@@ -120,6 +131,12 @@ func (b *Bucket) update(ctx context.Context, changes map[string]any) error {
 	api := side.API{Request: b.request, HasCode: hasCode}
 	if err := api.UpdateStream(ctx, b.stream, changes); err != nil {
 		return err
+	}
+
+	_, scales := changes["num_replicas"]
+	_, moves := changes["placement"]
+	if !scales && !moves {
+		return nil
 	}
 	return b.await(ctx, "the replicas to catch up", replicated)
 }

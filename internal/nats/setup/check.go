@@ -211,6 +211,43 @@ func replicaFindings(info *jetstream.StreamInfo) []Finding {
 	return []Finding{f}
 }
 
+// unheardFindings reports the replicas that have never answered the bucket's leader. After a restart of its whole
+// cluster, nats-server 2.10 can stay that way until it is restarted again.
+func (b *Bucket) unheardFindings(ctx context.Context, info *jetstream.StreamInfo) []Finding {
+	names := unheard(info)
+	if len(names) == 0 {
+		return nil
+	}
+
+	// A new leader has yet to hear from some replicas. It sends a heartbeat every second.
+	ctx, cancel := context.WithTimeout(ctx, jsapi.RequestTimeout)
+	defer cancel()
+	haveAnswered := func(info *jetstream.StreamInfo) bool {
+		names = unheard(info)
+		return len(names) == 0
+	}
+	if b.await(ctx, "the replicas to answer", haveAnswered) == nil {
+		return nil
+	}
+
+	return []Finding{b.finding(Problem, "servers", "restart those servers, or reconnect them",
+		"has replicas that have never answered its leader: %s", strings.Join(names, ", "))}
+}
+
+// unheard returns the names of the replicas that lag, show no contact with the leader, and are not marked as offline.
+func unheard(info *jetstream.StreamInfo) (names []string) {
+	if info.Cluster == nil || info.Cluster.Leader == "" {
+		return nil
+	}
+
+	for _, r := range info.Cluster.Replicas {
+		if lags := !r.Current && r.Lag > 0; lags && r.Active == 0 && !r.Offline {
+			names = append(names, r.Name)
+		}
+	}
+	return names
+}
+
 // fixRounds bounds Fix. One change can cause further findings, or make room for one that was refused.
 const fixRounds = 5
 

@@ -360,9 +360,7 @@ func TestServersKeepACompactionThroughACrash(t *testing.T) {
 		for _, p := range servers {
 			p.Kill()
 		}
-		for _, p := range servers {
-			testkit.Must(t, p.Restart(v))
-		}
+		testkit.Must(t, servers.RestartAll(v, s.stream))
 
 		// Only the leader answers, so each server takes its turn.
 		seen := map[string]bool{}

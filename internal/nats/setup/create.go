@@ -147,10 +147,10 @@ func (b *Bucket) matches(info *jetstream.StreamInfo, want Settings, mirror *jets
 			hint = f.Hint
 		}
 	}
-	if suitsCreateKeyValue(have) && strings.Contains(hint, " --fix") {
+	if suitsCreateKeyValue(have) && hasFlag(hint, fixFlag) {
 		hint = beforeChange + hint
 	}
-	if jsapi.EditChangesCreated(info) && strings.Contains(hint, " --fix") {
+	if jsapi.EditChangesCreated(info) && hasFlag(hint, fixFlag) {
 		hint = confirming(hint)
 	}
 	return refuse(hint, "%v exists with %s, not %s", b, flags(differ, have), flags(differ, to))

@@ -34,7 +34,7 @@ func (b *Bucket) wantedFindings(info *jetstream.StreamInfo, want Wanted) (all []
 			// Older servers would accept it, and keep one copy.
 			f.Hint = "its server is in no cluster; each replica needs a server of its own in one cluster"
 		case evicts(name, have, to) && info.State.Msgs > 0 && !want.MayEvict:
-			f.Hint = "the server will delete values for that; if you agree, run: " + b.fixCommand(s.flag(to), "--yes")
+			f.Hint = "the server will delete values for that; if you agree, run: " + b.fixCommand(s.flag(to), yesFlag)
 		case hidesEvictions(name, info, to) && !want.MayEvict:
 			f.Hint = b.beforeEvictionEnds(have, s.flag(to))
 		default:
@@ -76,7 +76,7 @@ func (b *Bucket) changing(have *config, changes map[string]any) func(context.Con
 
 // dataFindings checks what fold needs of any data bucket.
 func (b *Bucket) dataFindings(ctx context.Context, info *jetstream.StreamInfo) []Finding {
-	all := replicaFindings(info)
+	all := append(replicaFindings(info), b.unheardFindings(ctx, info)...)
 	if info.Cluster == nil || info.Cluster.Leader != "" { // Bind waits for a leader
 		if bound, err := natskv.Bind(ctx, b.js, b.name, natskv.BucketConfig{}); errors.Is(err, kv.ErrUnsupported) {
 			all = append(all, b.finding(Problem, "subjects", failure.Hint(err), "can't be opened: %v", err))
@@ -122,7 +122,7 @@ func (b *Bucket) sizeFindings(ctx context.Context, bound *natskv.Bucket, c *conf
 	}
 	f := Finding{Level: Problem, Subject: b.stream, Topic: "size", Text: small.Error()}
 	if small.ByCount { // without the warning for older servers, which guardCreationTime adds where it applies
-		f.Hint = "run: nats stream edit " + b.stream + " --max-msgs=-1"
+		f.Hint = "run: " + b.editCommand("--max-msgs=-1")
 	} else {
 		f.Hint = "run: " + b.fixCommand("--max-bytes", sizeFlag(int64(small.BetterBytes())))
 	}
@@ -138,7 +138,7 @@ func (b *Bucket) limitFindings(info *jetstream.StreamInfo) (all []Finding) {
 			"uses %s of its %s, and refuses writes once it is full", size(state.Bytes), size(c.MaxBytes)))
 	}
 	if refuses && nearlyFull(int64(state.Msgs), c.MaxMsgs) {
-		all = append(all, b.finding(Problem, "full", "run: nats stream edit "+b.stream+" --max-msgs=-1",
+		all = append(all, b.finding(Problem, "full", "run: "+b.editCommand("--max-msgs=-1"),
 			"has %d of its %d messages, and refuses writes once it is full", state.Msgs, c.MaxMsgs))
 	}
 	if nearlyFull(int64(state.Consumers), int64(c.MaxConsumers)) {
@@ -146,7 +146,8 @@ func (b *Bucket) limitFindings(info *jetstream.StreamInfo) (all []Finding) {
 			"has %d of its %d consumers; each fold needs one, and another during an audit", state.Consumers, c.MaxConsumers))
 	}
 	if c.DiscardNewPerSubject {
-		all = append(all, b.finding(Problem, "discard_new_per_subject", "run: nats stream edit "+b.stream+" --no-discard-per-subject",
+		all = append(all, b.finding(Problem, "discard_new_per_subject",
+			"run: "+b.editCommand("--no-discard-per-subject"),
 			"refuses to update or delete a key whose history is full"))
 	}
 	if c.Retention != jetstream.LimitsPolicy {

@@ -19,17 +19,20 @@ const (
 	afterRiskyEdit    = jsapi.EditRisk + "; " + adoptAfterRestart
 )
 
+// hasFlag reports whether a hint's command has a flag.
+func hasFlag(hint, flag string) bool { return strings.Contains(hint, " "+flag) }
+
 // confirming returns a hint with the warning, and with the flag that lets its command make the edit.
 func confirming(hint string) string {
-	if !strings.Contains(hint, " --yes") {
-		hint = strings.Replace(hint, " --fix", " --fix --yes", 1)
+	if !hasFlag(hint, yesFlag) {
+		hint = strings.Replace(hint, " "+fixFlag, " "+fixFlag+" "+yesFlag, 1)
 	}
 	return beforeRiskyEdit + hint
 }
 
 // editsData reports whether a finding's hint changes the data bucket's settings.
 func (b *Bucket) editsData(f Finding) bool {
-	changes := strings.Contains(f.Hint, " --fix") || strings.Contains(f.Hint, "nats stream edit")
+	changes := hasFlag(f.Hint, fixFlag) || strings.Contains(f.Hint, streamEdit)
 	return changes && f.Subject == b.stream && f.Topic != leftoverTopic
 }
 
@@ -44,7 +47,7 @@ func (b *Bucket) guardCreationTime(findings []Finding, info *jetstream.StreamInf
 	moves := slices.ContainsFunc(findings, func(f Finding) bool { return ofRoster(f) && f.Topic == "storage" })
 	for i := range findings {
 		f := &findings[i]
-		marksData := ofRoster(*f) && (moves || f.Topic == "complete") && strings.Contains(f.Hint, " --fix")
+		marksData := ofRoster(*f) && (moves || f.Topic == "complete") && hasFlag(f.Hint, fixFlag)
 		if !marksData && !b.editsData(*f) {
 			continue
 		}

@@ -82,7 +82,7 @@ func hidesEvictions(name string, info *jetstream.StreamInfo, to *config) bool {
 
 // beforeEvictionEnds returns the hint for a flag that hides evictions, and has not been confirmed.
 func (b *Bucket) beforeEvictionEnds(c *config, flag string) string {
-	confirm := b.fixCommand(flag, "--yes")
+	confirm := b.fixCommand(flag, yesFlag)
 	if c.Mirror != nil {
 		return onlyOnNodes + "; if the origin has them, " + b.copyAgain(c) + "; otherwise, run: " + confirm
 	}

@@ -89,7 +89,7 @@ func (c copies) leftovers(ctx context.Context) ([]string, error) {
 
 func (b *Bucket) leftoverFinding(keys []string) Finding {
 	hint := "unless the origin has lost them by mistake, in a purge, a power cut or a restore, delete them with: " +
-		b.fixCommand("--yes")
+		b.fixCommand(yesFlag)
 	return b.finding(Problem, leftoverTopic, hint, "keeps rows that its origin no longer has: up to %d, such as %q", len(keys), keys[0])
 }
 

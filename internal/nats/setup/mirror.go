@@ -141,7 +141,7 @@ func (b *Bucket) comparedWithOrigin(c, origin *config, want Wanted) []Finding {
 		unasked := len(want.Settings) > 0 || name == "max_msgs_per_subject"
 		if all[i].mend != nil && evicts(name, c, origin) && unasked && !want.MayEvict {
 			all[i].mend = nil
-			all[i].Hint = "the server will delete values for that; if you agree, run: " + b.fixCommand("--yes")
+			all[i].Hint = "the server will delete values for that; if you agree, run: " + b.fixCommand(yesFlag)
 		}
 	}
 	return all

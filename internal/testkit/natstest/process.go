@@ -255,6 +255,43 @@ func (c Processes) Wait() error {
 	})
 }
 
+// RestartAll stops all servers, starts them as version v, and waits until every replica of the stream is current.
+// nats-server 2.10 sometimes comes back with a replica that never answers its leader, so it may take several restarts.
+func (c Processes) RestartAll(v Version, stream string) (err error) {
+	areCurrent := func(ctx context.Context, js jetstream.JetStream) error {
+		s, err := js.Stream(ctx, stream)
+		if err != nil {
+			return err
+		}
+
+		info := s.CachedInfo().Cluster
+		isBehind := func(r *jetstream.PeerInfo) bool { return !r.Current }
+		if info == nil || info.Leader == "" || slices.ContainsFunc(info.Replicas, isBehind) {
+			return fmt.Errorf("stream %s has no leader, or a replica that is behind", stream)
+		}
+		return nil
+	}
+
+	for range clusterTries {
+		for _, p := range c {
+			p.Stop()
+		}
+		for _, p := range c {
+			if err := p.Restart(v); err != nil {
+				return err
+			}
+		}
+
+		if err = c.Wait(); err != nil {
+			continue
+		}
+		if err = c.retry(areCurrent); err == nil {
+			return nil
+		}
+	}
+	return err
+}
+
 // Leader waits until the stream has a leader, and returns it.
 func (c Processes) Leader(stream string) (leader *Process, err error) {
 	err = c.retry(func(ctx context.Context, js jetstream.JetStream) error {

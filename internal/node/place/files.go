@@ -82,7 +82,7 @@ func lockFile(dir, name string) (io.Closer, error) {
 		_ = f.Close()
 		return nil, err
 	}
-	return f, nil
+	return disk.Locked{File: f}, nil
 }
 
 // lockDir waits for the directory's lock.

@@ -88,3 +88,13 @@ func FollowLinks(path string) string {
 	}
 	return path
 }
+
+// Locked is a file that [Lock] has locked.
+type Locked struct{ File *os.File }
+
+// Close releases the lock and closes the file. Closing alone is not enough while another goroutine starts a program,
+// since the child shares the lock until it calls exec.
+func (l Locked) Close() error {
+	unlock(l.File)
+	return l.File.Close()
+}

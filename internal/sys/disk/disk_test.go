@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"strings"
+	"syscall"
 	"testing"
 )
 
@@ -23,6 +24,29 @@ func TestOnlySharedLocksAdmitEachOther(t *testing.T) {
 			if got, err := Lock(f, mode); err != nil || got != (i == 0 || modes == [2]Mode{Shared, Shared}) {
 				t.Errorf("lock %d of %v: got %v, %v", i+1, modes, got, err)
 			}
+		}
+	}
+}
+
+func TestCloseReleasesALockThatAChildShares(t *testing.T) {
+	name := filepath.Join(t.TempDir(), "lock")
+	for i := range 2 {
+		f, err := os.Create(name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got, err := Lock(f, 0); !got || err != nil {
+			t.Fatalf("lock %d: got %t and %v, want the lock", i+1, got, err)
+		}
+
+		inherited, err := syscall.Dup(int(f.Fd())) // as fork does
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer syscall.Close(inherited)
+
+		if err := (Locked{File: f}).Close(); err != nil {
+			t.Fatal(err)
 		}
 	}
 }

@@ -9,3 +9,5 @@ const NonBlock = 0
 
 // Lock returns ErrNoLocks.
 func Lock(*os.File, Mode) (got bool, err error) { return false, ErrNoLocks }
+
+func unlock(*os.File) {}

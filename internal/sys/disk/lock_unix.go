@@ -33,3 +33,5 @@ func Lock(f *os.File, mode Mode) (got bool, err error) {
 		}
 	}
 }
+
+func unlock(f *os.File) { _ = syscall.Flock(int(f.Fd()), syscall.LOCK_UN) } // if it fails, closing f ends the lock

@@ -22,7 +22,7 @@ func lockFile(name string, shared bool) (io.Closer, error) {
 	}
 	switch got, lockErr := disk.Lock(f, mode); {
 	case got:
-		return f, nil
+		return disk.Locked{File: f}, nil
 	case lockErr == nil:
 		err = fmt.Errorf("%w: %s", store.ErrLocked, name)
 	case lockErr == disk.ErrNoLocks:

@@ -3,7 +3,6 @@ package follower
 import (
 	"bytes"
 	"context"
-	"slices"
 	"strings"
 
 	"github.com/typedfold/fold/internal/store/layout"
@@ -30,30 +29,51 @@ type rowFate int
 
 const (
 	rowLost     rowFate = iota // no message, or an earlier one
-	rowKept                    // the row's own message
-	rowRepeated                // a later message with the same value
-	rowChanged                 // a later value or delete
-	rowFates
+	rowPresent                 // the row's own message, or a later one
+	rowRestored                // a later message with the same value, from before the permit
 )
 
-// fateCounts counts the lasting rows under one prefix of a scope.
-type fateCounts [rowFates]int
+// firstMissing returns the first key whose row is lost although nobody has agreed to that, or "".
+//
+// A lost row was deleted while this node was away if most of its siblings were restored, since the store that they
+// came from had it in scope too. In the scope checked, the operator has agreed to any loss but that of all rows.
+func firstMissing(fates map[string]rowFate, checked kv.Scope) (missing string) {
+	parent := func(key string) string { return key[:strings.LastIndexByte(key, '.')+1] }
 
-// areWrittenBack reports whether the log lacks none of the rows, or somebody has evidently written them back. The rows
-// that it still lacks are then those that were deleted while this node was away. That does not hold of a node of the
-// whole bucket, some of whose rows may have come back with another scope.
-func (n fateCounts) areWrittenBack(scope kv.Scope) bool {
-	return n[rowLost] == 0 || (!scope.IsAll() && n[rowRepeated] > n[rowLost])
+	surplus := map[string]int{} // of restored rows over lost ones, by parent
+	losesAll := true
+	for key, fate := range fates {
+		switch fate {
+		case rowLost:
+			surplus[parent(key)]--
+		case rowRestored:
+			surplus[parent(key)]++
+		}
+		losesAll = losesAll && fate == rowLost
+	}
+
+	for key, fate := range fates {
+		isAgreed := checked.Contains(key) && !losesAll
+		wasDeleted := surplus[parent(key)] > 0
+		isEarliest := missing == "" || key < missing
+		if fate == rowLost && !isAgreed && !wasDeleted && isEarliest {
+			missing = key
+		}
+	}
+	return missing
 }
 
-// MissingRow returns the key of a lasting row under a prefix of the scope that nobody has written back, or "". It
-// leaves out the scope checked, which the operator has compared. listed counts the keys that it has read from the log.
-func (f *Follower) MissingRow(ctx context.Context, checked kv.Scope) (missing string, listed uint64, _ error) {
+// MissingRow returns the key of a lasting row that nobody has written back, or "". The operator has compared a store
+// of the scope checked with the log at a revision. listed counts the keys that it has read from the log.
+func (f *Follower) MissingRow(
+	ctx context.Context, checked kv.Scope, revision uint64,
+) (missing string, listed uint64, _ error) {
+	if checked.Covers(f.cfg.Scope) && f.cfg.Scope.Covers(checked) {
+		return "", 0, nil
+	}
+
 	fates := map[string]rowFate{}
 	err := store.EachRow(ctx, f.cfg.Store, kv.AllKeys(), func(key string, r store.Record) (bool, error) {
-		if checked.Contains(key) {
-			return true, nil
-		}
 		lasting, err := f.holdsLastingRow(key, r)
 		if lasting {
 			fates[strings.Clone(key)] = rowLost
@@ -63,32 +83,16 @@ func (f *Follower) MissingRow(ctx context.Context, checked kv.Scope) (missing st
 	if err != nil || len(fates) == 0 {
 		return "", 0, err
 	}
-	if listed, err = f.findFates(ctx, fates); err != nil {
+
+	if listed, err = f.findFates(ctx, fates, revision); err != nil {
 		return "", listed, err
 	}
-
-	prefixes := f.cfg.Scope.List()
-	prefixOf := func(key string) int {
-		return slices.IndexFunc(prefixes, func(p string) bool { return strings.HasPrefix(key, p) })
-	}
-	counts := map[int]fateCounts{}
-	for key, fate := range fates {
-		n := counts[prefixOf(key)]
-		n[fate]++
-		counts[prefixOf(key)] = n
-	}
-
-	for key, fate := range fates {
-		isEarliest := missing == "" || key < missing
-		if fate == rowLost && isEarliest && !counts[prefixOf(key)].areWrittenBack(f.cfg.Scope) {
-			missing = key
-		}
-	}
-	return missing, listed, nil
+	return firstMissing(fates, checked), listed, nil
 }
 
-// findFates sets the fate of each key of fates for which the log has a message.
-func (f *Follower) findFates(ctx context.Context, fates map[string]rowFate) (listed uint64, _ error) {
+// findFates sets the fate of each key of fates for which the log has a message. A restore after the revision permitted
+// may still be running, so it says nothing about the rows that it has not written.
+func (f *Follower) findFates(ctx context.Context, fates map[string]rowFate, permitted uint64) (listed uint64, _ error) {
 	log, canList := f.cfg.Watcher.(kv.Reader)
 	if !canList {
 		return 0, kv.ErrUnsupported
@@ -104,7 +108,7 @@ func (f *Follower) findFates(ctx context.Context, fates map[string]rowFate) (lis
 		}
 		listed++
 		if _, ok := fates[last.Key]; ok && last.UnixNano > lastReceived {
-			fates[last.Key] = rowChanged
+			fates[last.Key] = rowPresent
 		}
 	}
 
@@ -120,21 +124,28 @@ func (f *Follower) findFates(ctx context.Context, fates map[string]rowFate) (lis
 		switch isSame, err := f.holdsValue(e.Key, e.Value); {
 		case err != nil:
 			return listed, err
-		case isSame && e.UnixNano > lastReceived:
-			fates[e.Key] = rowRepeated
+		case isSame && e.UnixNano > lastReceived && e.Version.Seq() <= permitted:
+			fates[e.Key] = rowRestored
 		case isSame:
-			fates[e.Key] = rowKept
+			fates[e.Key] = rowPresent
 		}
 	}
 	return listed, nil
 }
 
-// holdsValue reports whether the store's newest record of a key has this value.
+// holdsValue reports whether a key's newest record has this value, or its last good one, which a restore writes.
 func (f *Follower) holdsValue(key string, value []byte) (bool, error) {
 	raw, err := layout.Newest(f.cfg.Store, key)
 	if raw == nil {
 		return false, err
 	}
+
 	r, err := store.ParseRecord(raw)
+	if err == nil && r.Rejected && !bytes.Equal(r.Value, value) {
+		if raw, _, err = layout.LastGood(f.cfg.Store, key); raw == nil {
+			return false, err
+		}
+		r, err = store.ParseRecord(raw)
+	}
 	return err == nil && bytes.Equal(r.Value, value), err
 }

@@ -1,29 +1,34 @@
 package follower
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-func TestRowsAreWrittenBack(t *testing.T) {
-	tenant := testkit.Value(kv.Prefixes("route.acme."))
-	for name, c := range map[string]struct {
-		rows          fateCounts
-		want, wantAll bool
-	}{
-		"an empty bucket":               {fateCounts{rowLost: 12}, false, false},
-		"an earlier backup":             {fateCounts{rowLost: 1, rowKept: 11}, false, false},
-		"a backup with all rows":        {fateCounts{rowKept: 12}, true, true},
-		"busy writers":                  {fateCounts{rowLost: 1, rowChanged: 11}, false, false},
-		"a writer that repeats one row": {fateCounts{rowLost: 1, rowRepeated: 1, rowChanged: 5}, false, false},
-		"written back":                  {fateCounts{rowKept: 2, rowRepeated: 8, rowChanged: 2}, true, true},
-		"written back by a newer node":  {fateCounts{rowLost: 3, rowRepeated: 7, rowChanged: 2}, true, false},
+func TestFirstMissing(t *testing.T) {
+	checked := testkit.Value(kv.Prefixes("checked."))
+	for name, c := range map[string]struct{ lost, present, restored, want string }{
+		"an empty bucket":                {lost: "a.1 a.2", want: "a.1"},
+		"an earlier backup":              {lost: "a.3", present: "a.1 a.2", want: "a.3"},
+		"a backup with all rows":         {present: "a.1 a.2"},
+		"a writer that repeats one row":  {lost: "a.1", present: "a.2", restored: "a.3", want: "a.1"},
+		"restored from a newer node":     {lost: "a.1", restored: "a.2 a.3"},
+		"only a nested scope restored":   {lost: "eu.b.1", restored: "eu.a.1 eu.a.2", want: "eu.b.1"},
+		"stale within the checked scope": {lost: "checked.1 checked.2", present: "checked.3"},
+		"unknown to the checked store":   {lost: "checked.1 checked.2", want: "checked.1"},
 	} {
-		got, gotAll := c.rows.areWrittenBack(tenant), c.rows.areWrittenBack(kv.AllKeys())
-		if got != c.want || gotAll != c.wantAll {
-			t.Errorf("%s: got %t under a scope and %t without, want %t and %t", name, got, gotAll, c.want, c.wantAll)
+		fates := map[string]rowFate{}
+		for fate, keys := range map[rowFate]string{rowLost: c.lost, rowPresent: c.present, rowRestored: c.restored} {
+			for _, key := range strings.Fields(keys) {
+				fates[key] = fate
+			}
+		}
+
+		if got := firstMissing(fates, checked); got != c.want {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
 	}
 }

@@ -28,7 +28,7 @@ func (g *lastCopyGuard) check(ctx context.Context, c Config, f *runtime.Fold, p 
 	if p.Checked == "" {
 		return nil
 	}
-	isUnchanged := g.last == log.Last && g.last > 0 || time.Now().Before(g.next)
+	isUnchanged := (g.last == log.Last && g.last > 0) || time.Now().Before(g.next)
 	if g.err != nil && g.permit == p && isUnchanged {
 		return g.err
 	}
@@ -38,7 +38,7 @@ func (g *lastCopyGuard) check(ctx context.Context, c Config, f *runtime.Fold, p 
 		return fmt.Errorf("read the permit's scope: %w", err)
 	}
 
-	key, listed, err := follower.Of(f).MissingRow(ctx, checked)
+	key, listed, err := follower.Of(f).MissingRow(ctx, checked, p.Revision)
 	*g = lastCopyGuard{permit: p, next: time.Now().Add(pace.Listings(task.Of(f).Fleet.Nodes(), listed))}
 	if err != nil {
 		g.err = fmt.Errorf("compare the store with the new bucket: %w", err)

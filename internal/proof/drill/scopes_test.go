@@ -58,6 +58,8 @@ func TestLostBucketWithSeveralScopes(t *testing.T) {
 
 	step(0, dirs["acme"])
 	l.contains(step(1, dirs["acme"]), "has adopted", "nodes with other scopes need")
+	put("initech", "older") // as a restore does that ends early
+	put("initech", "busy")
 	start("initech")
 	for _, tenant := range []string{"globex", "initech"} {
 		l.await(tenant+"'s node ignores the permit", 0, func() bool { return isHeld(tenant) })

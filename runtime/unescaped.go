@@ -6,6 +6,7 @@ import (
 
 	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/runtime/keyenc"
+	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/schema"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -18,17 +19,30 @@ func (k *tableSink) warnOfMissedDeletes(b *follower.Batch) {
 	p := parsedOf(b)
 	for _, positions := range [][]int32{p.unparsed, p.unmatched} {
 		for _, at := range positions {
-			u := &b.Updates[at]
-			if !u.Op.Removes() || !k.stats.warnMissedDelete.isDue() {
-				continue
-			}
+			k.warnIfMissed(&b.Updates[at])
+		}
+	}
 
-			if t, key := k.rowMeantBy(u.Key, u.Version.Seq()); t != nil && k.stats.warnMissedDelete.allow() {
-				k.log.Warn("fold: a delete or purge has missed its row, since the row's key is escaped",
-					"table", t.Name, "deleted_key", u.Key, "row_key", key,
-					"hint", "repeat it with row_key, or use fold delete")
+	// Some names, such as user_1 and xyz-corp, are also the escaped form of another name.
+	for _, t := range k.tables {
+		events := t.partOf(b).events
+		for i := range events {
+			if events[i].foundNoRow {
+				k.warnIfMissed(&b.Updates[events[i].at])
 			}
 		}
+	}
+}
+
+func (k *tableSink) warnIfMissed(u *kv.Update) {
+	if !u.Op.Removes() || !k.stats.warnMissedDelete.isDue() {
+		return
+	}
+
+	if t, key := k.rowMeantBy(u.Key, u.Version.Seq()); t != nil && k.stats.warnMissedDelete.allow() {
+		k.log.Warn("fold: a delete or purge has missed its row, since the row's key is escaped",
+			"table", t.Name, "deleted_key", u.Key, "row_key", key,
+			"hint", "repeat it with row_key, or use fold delete")
 	}
 }
 

@@ -10,19 +10,25 @@ import (
 // its start. That points to a bad release, unless an earlier run had rejected the same values and was usable.
 
 // failAtStart notes that a function has rejected a row before the fold had caught up.
-func (t *table) failAtStart(key string) { t.failedAtStart.CompareAndSwap(nil, &key) }
+func (t *table) failAtStart(key string) { t.failedAtStart.Store(key) }
+
+// failedKey returns the key of the last such row, or "".
+func (t *table) failedKey() string {
+	key, _ := t.failedAtStart.Load().(string)
+	return key
+}
 
 // isUnusable implements TableStatus.Unusable.
 func (t *table) isUnusable() bool {
-	return t.failedAtStart.Load() != nil && !t.hasServed.Load() && t.rejectedKeys.Load() > 0
+	return t.failedKey() != "" && !t.hasServed.Load() && t.rejectedKeys.Load() > 0
 }
 
 // warnOfUnusable logs once for each table that it keeps the fold from being ready.
 func (k *tableSink) warnOfUnusable() {
 	for _, t := range k.tables {
-		key := t.failedAtStart.Load()
-		if key != nil && t.isUnusable() && !t.warnedOfUnusable.Swap(true) {
-			k.log.Warn("fold: not ready, since the program rejects every row of a table", "table", t.Name, "key", *key,
+		key := t.failedKey()
+		if key != "" && t.isUnusable() && !t.warnedOfUnusable.Swap(true) {
+			k.log.Warn("fold: not ready, since the program rejects every row of a table", "table", t.Name, "key", key,
 				"hint", "roll the program back, or correct or delete the rows")
 		}
 	}

@@ -20,6 +20,8 @@ func TestDeleteUnderAnUnescapedKeyIsReported(t *testing.T) {
 		{"amazon", "shop", "route.amazon.shop", 1},
 		{"acme-corp", "shop", "route.acme-corp.shop", 1},
 		{"acme", "shop.example.com", "route.acme.shop.example.com", 1},
+		{"user_1", "shop", "route.user_1.shop", 1},
+		{"xyz-corp", "shop", "route.xyz-corp.shop", 1},
 		{"amazon", "shop", "route.amazon.other", 0},
 		{"acme", "shop", "route.acme.shop", 0},
 	} {
@@ -38,5 +40,21 @@ func TestDeleteUnderAnUnescapedKeyIsReported(t *testing.T) {
 		if got := log.count("row_key=" + rowKey); got != c.want {
 			t.Errorf("deleting %s twice gives %d warnings about %s, want %d", c.deleted, got, rowKey, c.want)
 		}
+	}
+}
+
+// The key of xyzcorp is spelled like the name xyz-corp.
+func TestDeleteThatRemovesARowIsNotReportedAsMissed(t *testing.T) {
+	var log keptLog
+	db := foldtest.Open(t, routesv1fold.Edge, log.option())
+	for _, tenant := range []string{"xyz-corp", "xyzcorp"} {
+		testkit.Value(db.Tables.Route.Put(t.Context(), &routesv1.Route{Tenant: tenant, Domain: "shop"}))
+	}
+
+	testkit.Must(t, db.Tables.Route.Delete(t.Context(), routesv1fold.RouteKey{Tenant: "xyzcorp", Domain: "shop"}))
+	testkit.Must(t, db.Close())
+
+	if got := log.count("row_key="); got != 0 {
+		t.Errorf("got %d warnings of a missed delete, want none", got)
 	}
 }

@@ -152,30 +152,12 @@ func (c *applyChange) print(w io.Writer) {
 		separator = "\n    "
 	}
 	for _, field := range c.Fields {
-		fmt.Fprint(w, separator, field.Field, ": ")
-		printChange(w, field)
+		fmt.Fprint(w, separator, field.Text("      "))
 	}
 	if c.Note != "" {
 		fmt.Fprint(w, separator, c.Note)
 	}
 	fmt.Fprintln(w)
-}
-
-func printChange(w io.Writer, c rowtext.Change) {
-	var lines []string
-	if c.Elements != nil {
-		fmt.Fprint(w, c.Elements.Summary)
-		lines = c.Elements.Lines
-	} else {
-		fmt.Fprint(w, cmp.Or(c.Old, "(unset)"), " -> ", cmp.Or(c.New, "(unset)"))
-	}
-
-	if c.Secret {
-		fmt.Fprint(w, " (a secret changes)")
-	}
-	for _, line := range lines {
-		fmt.Fprint(w, "\n      ", line)
-	}
 }
 
 func (r *applyResult) total() int { return r.Add + r.Change + r.Delete + r.Renew }

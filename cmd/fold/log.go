@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"math"
 	"strconv"
+	"strings"
 	"syscall"
 	"time"
 
@@ -16,6 +17,7 @@ import (
 
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/cli/rowtext"
 	"github.com/typedfold/fold/internal/fold/journal"
 	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/runtime/foldhttp"
@@ -92,7 +94,7 @@ func (p *program) logVerb() *cobra.Command {
 	c := p.verb(use, "Print the changes in a fold's journal",
 		`Print the changes that a running fold or a stopped store has in its journal, oldest first: the time, the revision, the
 operation, the key, the old value and the new one, separated by tabs. If the writer has labeled the change, its author
-follows. On a terminal, long values are cut.
+follows. On a terminal, long values are cut, and with a schema the fields that differ are listed below them.
 With --json, print one object per line.
 
 The operation is put, delete, purge, aged_out, rejected or repaired, and - stands for no value. In this command
@@ -170,10 +172,45 @@ func (f *rowsFlags) formatChange(c *journal.Change, tables codecs, width int) (s
 		return cli.EscapeJSON(string(b)), err
 	case f.keys:
 		return text, nil
-	case l.Author != "":
-		return cli.TabbedLine(width, text, before, after, cli.Cell(l.Author)), nil
 	}
-	return cli.TabbedLine(width, text, before, after), nil
+
+	values := []string{before, after}
+	if l.Author != "" {
+		values = append(values, cli.Cell(l.Author))
+	}
+	text = cli.TabbedLine(width, text, values...)
+
+	isCut := width > 0 && !(strings.Contains(text, before) && strings.Contains(text, after))
+	if isCut && l.Old.isDecoded() && l.New.isDecoded() {
+		text += f.changedFields(c, tables.find(c.Key))
+	}
+	return text, nil
+}
+
+// isDecoded reports whether there is a row, and it may be shown as a message.
+func (l *rowLine) isDecoded() bool { return l != nil && l.Message != nil }
+
+// changedFields returns the fields that differ as a plan shows them, each on a new line.
+func (f *rowsFlags) changedFields(c *journal.Change, t *rowcodec.Table) string {
+	before := t.New()
+	after := t.New()
+	err := cmp.Or(t.Decode(c.Old.Bytes, c.Old.ContentType, before), t.Decode(c.New.Bytes, c.New.ContentType, after))
+	if err != nil {
+		return ""
+	}
+
+	var fields []rowtext.Change
+	if t.HasSecrets() && !f.showSecrets {
+		fields = rowtext.HiddenDiff(t.Schema, before, after, nil)
+	} else {
+		fields = rowtext.Diff(before, after, nil)
+	}
+
+	var text strings.Builder
+	for _, field := range fields {
+		text.WriteString("\n  " + field.Text("    "))
+	}
+	return text.String()
 }
 
 // journaled returns a value as fold rows prints it, or nil and "-" for none.

@@ -66,3 +66,30 @@ func TestTablesFitTheTerminalAndStayWholeInAPipe(t *testing.T) {
 		}
 	}
 }
+
+func TestLogShowsTheDifferenceBetweenValuesThatItCuts(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
+	f, _, path := w.journaling(t, storeLog, t.TempDir())
+	for _, last := range []string{"first", "second"} {
+		w.route(t, "a", strings.Repeat("line\n", 50)+last)
+		w.awaitAll(t, f)
+	}
+
+	log := func(options string, width int) string {
+		dir := t.TempDir()
+		writeFile(t, dir, "route.proto", `syntax = "proto3"; package a.v1; import "fold/v1/options.proto";
+			message Route {
+				option (fold.v1.table) = {bucket: "test", key: "route.{tenant}.{domain}"};
+				string tenant = 1; string domain = 2; string node_id = 3 `+options+`;
+			}`)
+		p := &program{Program: cli.Program{Width: width}}
+		return runProgram(t, p, nil, []string{"log", path, "--schema", dir}).out
+	}
+
+	holdsAll(t, log("", 100), "\n  node_id: 50 unchanged\n    - [51] first\n    + [51] second\n")
+	holdsAll(t, log("[debug_redact = true]", 40), "\n  node_id: [REDACTED] -> [REDACTED] (a secret changes)\n")
+	if got := log("", 0); strings.Count(got, "\n") != 2 {
+		t.Errorf("a pipe gets %q, want one line for each of two changes", got)
+	}
+}

@@ -2,6 +2,8 @@ package rowtext
 
 import (
 	"bytes"
+	"cmp"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -41,6 +43,18 @@ type Change struct {
 	Secret bool `json:"secret,omitempty"`
 	// Elements is not nil if people should read it instead of Old and New.
 	Elements *Elements `json:"-"`
+}
+
+// Text returns the change for people to read. Any line after the first begins with indent.
+func (c Change) Text(indent string) string {
+	lines := []string{cmp.Or(c.Old, "(unset)") + " -> " + cmp.Or(c.New, "(unset)")}
+	if c.Elements != nil {
+		lines = append([]string{c.Elements.Summary}, c.Elements.Lines...)
+	}
+	if c.Secret {
+		lines[0] += " (a secret changes)"
+	}
+	return c.Field + ": " + strings.Join(lines, "\n"+indent)
 }
 
 // Diff returns the fields that differ, with dotted paths into messages and maps. A message that is nil counts as empty.

@@ -1,6 +1,7 @@
 package rowtext
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -11,11 +12,15 @@ import (
 // shortChange is the length up to which an old and a new list are easier to read whole.
 const shortChange = 72
 
+// maxNesting bounds the lists within lists that are compared. Each level reads its elements again.
+const maxNesting = 4
+
 // Elements is the difference between two lists, or two texts of several lines.
 type Elements struct {
 	// Summary counts the elements that stay, and says if their order changes.
 	Summary string
-	// Lines has the removed elements and then the added ones, each with its sign and its position from 1.
+	// Lines has the removed elements and then the added ones, each with its sign and its position from 1. If a long
+	// message replaces another, it has the fields that differ instead.
 	Lines []string
 }
 
@@ -28,7 +33,8 @@ type element struct {
 // elements returns the elements of a list, or the lines of a text. It returns false for any other value or a secret.
 func (s side) elements() (all []element, ok bool) {
 	switch {
-	case s.n == nil || s.secret():
+	case s.n == nil:
+	case s.secret():
 		return nil, false
 	case s.n.kind == quoted:
 		for line := range strings.SplitSeq(s.n.text, "\n") {
@@ -49,12 +55,14 @@ func (s side) elements() (all []element, ok bool) {
 func diffElements(c Change, before, after side) *Elements {
 	old, oldOK := before.elements()
 	next, nextOK := after.elements()
-	if !oldOK || !nextOK || before.n.kind != after.n.kind {
+	kind := cmp.Or(before.n, after.n).kind
+	if !oldOK || !nextOK || kind != cmp.Or(after.n, before.n).kind {
 		return nil
 	}
 
-	isShortList := before.n.kind == list && len(c.Old)+len(c.New) <= shortChange
-	if isShortList || max(len(old), len(next)) == 1 {
+	isShortList := kind == list && len(c.Old)+len(c.New) <= shortChange
+	isOneLine := kind == quoted && max(len(old), len(next)) == 1
+	if isShortList || isOneLine {
 		return nil
 	}
 
@@ -70,18 +78,32 @@ func diffElements(c Change, before, after side) *Elements {
 	old = old[head : len(old)-tail]
 	next = next[head : len(next)-tail]
 
-	removed, stayBefore := subtract(old, next, "-", head)
-	added, stayAfter := subtract(next, old, "+", head)
-	e := &Elements{Summary: fmt.Sprint(head+len(stayAfter)+tail, " unchanged"), Lines: append(removed, added...)}
+	removed, stayBefore := subtract(old, next, head)
+	added, stayAfter := subtract(next, old, head)
+	e := &Elements{Summary: fmt.Sprint(head+len(stayAfter)+tail, " unchanged")}
 	if !slices.Equal(stayBefore, stayAfter) {
 		e.Summary += ", in a new order"
 	}
+
+	var edited []string
+	if kind == list && strings.Count(c.Field, "[") < maxNesting {
+		edited = diffReplaced(c.Field, before, after, removed, added)
+	}
+	e.Lines = slices.Concat(elementLines("-", removed), elementLines("+", added), edited)
 	return e
 }
 
-// subtract returns a line for each element of from that other lacks, and the remaining elements. offset is the number
-// of elements before from.
-func subtract(from, other []element, sign string, offset int) (lines []string, rest []element) {
+// oddElement is an element that only one side has.
+type oddElement struct {
+	text     string
+	at       int // its index
+	follows  int // the number of common elements before it
+	isEdited bool
+}
+
+// subtract returns the elements of from that other lacks, and the remaining ones. offset is the number of elements
+// before from.
+func subtract(from, other []element, offset int) (odd []oddElement, rest []element) {
 	count := make(map[element]int, len(other))
 	for _, e := range other {
 		count[e]++
@@ -92,8 +114,46 @@ func subtract(from, other []element, sign string, offset int) (lines []string, r
 			count[e]--
 			rest = append(rest, e)
 		} else {
-			lines = append(lines, fmt.Sprintf("%s [%d] %s", sign, offset+i+1, e.text))
+			odd = append(odd, oddElement{text: e.text, at: offset + i, follows: offset + len(rest)})
 		}
 	}
-	return lines, rest
+	return odd, rest
+}
+
+// diffReplaced returns the fields that differ where a long message takes the place of another, and marks both as
+// edited.
+func diffReplaced(path string, before, after side, removed, added []oddElement) (lines []string) {
+	for len(removed) > 0 && len(added) > 0 {
+		old := &removed[0]
+		next := &added[0]
+		if old.follows <= next.follows {
+			removed = removed[1:]
+		}
+		if next.follows <= old.follows {
+			added = added[1:]
+		}
+
+		a := before.kid(old.at)
+		b := after.kid(next.at)
+		areLongMessages := a.showsMembers() && b.showsMembers() && min(len(old.text), len(next.text)) > 2*shortChange
+		if old.follows != next.follows || !areLongMessages {
+			continue
+		}
+
+		old.isEdited = true
+		next.isEdited = true
+		for _, c := range diffMembers(nil, fmt.Sprintf("%s[%d].", path, next.at+1), a, b) {
+			lines = append(lines, strings.Split("~ "+c.Text("  "), "\n")...)
+		}
+	}
+	return lines
+}
+
+func elementLines(sign string, odd []oddElement) (lines []string) {
+	for _, e := range odd {
+		if !e.isEdited {
+			lines = append(lines, fmt.Sprintf("%s [%d] %s", sign, e.at+1, e.text))
+		}
+	}
+	return lines
 }

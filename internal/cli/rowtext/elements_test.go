@@ -17,6 +17,16 @@ func TestDiffShowsElements(t *testing.T) {
 		{"node_id: L", "node_id: a", "<nil>"},
 		{`node_id: "a\nb\nc"`, `node_id: "a\nb\e\nc\n"`, `&{2 unchanged [- [2] b + [2] "b\x1b" + [4] ""]}`},
 		{"more: [{id: L}, {id: a}]", "more: [{id: L}]", `&{1 unchanged [- [2] {"id":"a"}]}`},
+		{"port: 0", "tags: [a, L]", "&{0 unchanged [+ [1] a + [2] " + long + "]}"},
+		{`node_id: "a\nb"`, "port: 0", "&{0 unchanged [- [1] a - [2] b]}"},
+		{
+			"more: [{tags: [L, L]}]", "more: [{tags: [L, a, L]}]",
+			"&{0 unchanged [~ more[1].tags: 2 unchanged   + [2] a]}",
+		},
+		{
+			"more: [{id: a}, {id: b}, {id: LL, port: 1}]", "more: [{id: b}, {id: LL, port: 2}, {id: c}]",
+			`&{1 unchanged [- [1] {"id":"a"} + [3] {"id":"c"} ~ more[2].port: 1 -> 2]}`,
+		},
 	} {
 		var rows []Row
 		r := newTables(t).reader(func(row Row) error {

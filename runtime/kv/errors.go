@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/typedfold/fold/internal/nats/outage"
 )
 
 // Sentinel errors for errors.Is. The error types of this package match them and carry the details.
@@ -16,7 +18,7 @@ var (
 	ErrLogReplaced   = errors.New("log replaced")
 	ErrLogRewound    = errors.New("log rewound")
 	// ErrWatchLost means that a watch failed and a new one may succeed. It never marks the end of the data.
-	ErrWatchLost = errors.New("watch lost")
+	ErrWatchLost = errors.New(outage.WatchLost)
 	// ErrBucketNotFound means that the bucket does not exist.
 	ErrBucketNotFound = errors.New("bucket not found")
 	// ErrUnsupported means that the server or the bucket's configuration does not support the operation.

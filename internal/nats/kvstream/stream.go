@@ -16,11 +16,12 @@ import (
 	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/internal/nats/natsdial"
+	"github.com/typedfold/fold/internal/nats/outage"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
 // ErrNotConnected is natskv.ErrNotConnected.
-var ErrNotConnected = errors.New("not connected")
+var ErrNotConnected = errors.New(outage.NotConnected)
 
 // connectWait is how long an operation waits for a connection before it fails with ErrNotConnected.
 const connectWait = time.Second

@@ -2,6 +2,7 @@ package kvwatch
 
 import (
 	"context"
+	"slices"
 	"strings"
 
 	"github.com/nats-io/nats.go/jetstream"
@@ -55,10 +56,8 @@ func (src *Source) passedOwnMessage(ctx context.Context, req kv.OpenRequest, log
 	}
 
 	err := reads.Wait()
-	for _, f := range found {
-		if f {
-			return true, nil
-		}
+	if slices.Contains(found, true) {
+		return true, nil
 	}
 	return false, err
 }

@@ -349,9 +349,9 @@ type lostError struct {
 
 func (e *lostError) Error() string {
 	if e.err != nil {
-		return fmt.Sprintf("bucket %q: watch lost: %s: %v", e.bucket, e.why, e.err)
+		return fmt.Sprintf("bucket %q: %v: %s: %v", e.bucket, kv.ErrWatchLost, e.why, e.err)
 	}
-	return fmt.Sprintf("bucket %q: watch lost: %s", e.bucket, e.why)
+	return fmt.Sprintf("bucket %q: %v: %s", e.bucket, kv.ErrWatchLost, e.why)
 }
 
 func (e *lostError) Is(target error) bool {

@@ -11,9 +11,15 @@ import (
 // Short is how long a restart of NATS may make requests fail.
 const Short = 30 * time.Second
 
+// The texts of fold's own errors during an outage. Their packages are above this one.
+const (
+	NotConnected = "not connected"
+	WatchLost    = "watch lost"
+)
+
 // symptoms are parts of error texts, because the runtime does not import nats.go. A wrong match only delays a warning.
 var symptoms = []string{
-	"context deadline exceeded", "nats: timeout", "not connected", "watch lost", "nats: server is disconnected",
+	"context deadline exceeded", "nats: timeout", NotConnected, WatchLost, "nats: server is disconnected",
 	"nats: connection reconnecting", "nats: outbound buffer limit exceeded", "nats: no responders", "nats: no response from stream",
 	"JetStream system temporarily unavailable",
 }

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"io"
 	"log"
@@ -123,7 +122,10 @@ var notInURL = regexp.MustCompile(`[^-\w.~!$&'()*+,;=:@\[\]%/]`)
 
 // sentPath returns the path with the client's escapes, which Go drops if the path has a character such as "|".
 func sentPath(u *url.URL) string {
-	return notInURL.ReplaceAllStringFunc(cmp.Or(u.RawPath, u.EscapedPath()), url.PathEscape)
+	if u.RawPath == "" {
+		return u.EscapedPath()
+	}
+	return notInURL.ReplaceAllStringFunc(u.RawPath, url.PathEscape)
 }
 
 // logFailure logs a failed request, unless its visitor has left.

@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"regexp"
 	"strings"
 	"time"
 
@@ -22,6 +23,7 @@ import (
 // This file has the sample of Render in docs/guides/proxies.md. nginx_test.go runs it.
 
 func renderRoutes(ctx context.Context, db *fold.DB[lbv1fold.EdgeTables], proxy *nginx) error {
+	validHost := regexp.MustCompile(`^(\*\.)?[a-z0-9_-]+(\.[a-z0-9_-]+)*$`)
 	return db.Render(ctx, func(ctx context.Context, tables lbv1fold.EdgeTables) error {
 		var routes strings.Builder
 		for route, err := range tables.Route.List(ctx, lbv1fold.RouteAll()) {
@@ -32,7 +34,8 @@ func renderRoutes(ctx context.Context, db *fold.DB[lbv1fold.EdgeTables], proxy *
 			if err != nil {
 				return err
 			}
-			if ok { // if the backend arrives later, there is another call
+			suitsNginx := len(route.Key.Host) <= 253 && validHost.MatchString(route.Key.Host)
+			if ok && suitsNginx { // if the backend arrives later, there is another call
 				// The backslash keeps a host such as "include" from being a keyword.
 				fmt.Fprintf(&routes, "%q %q;\n", `\`+route.Key.Host, backend.GetUrl())
 			}

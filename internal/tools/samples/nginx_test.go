@@ -150,7 +150,8 @@ func TestNginxFollowsABusyTable(t *testing.T) {
 
 	longest := strings.Repeat(strings.Repeat("a", 61)+".", 4) + "12345"
 	hosts := []string{"shop.example", "include", "default", "hostnames", longest, "*.wild.example"}
-	for _, host := range hosts {
+	refused := []string{"a*b.example", "a..b", ".shop.example", "SHOP.example", strings.Repeat("a", 600)}
+	for _, host := range append(refused, hosts...) {
 		testkit.Value(db.Tables.Route.Put(ctx, &lbv1.Route{Host: host, Backend: "web"}))
 	}
 	for i := range 100 {

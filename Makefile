@@ -26,15 +26,31 @@ export FOLD_TEST_LONG := 1
 # Most tests wait, so more of them run at once than a small machine has cores. `make vet` does the vetting.
 JOBS      ?= 4
 # The tag s3only keeps the SDKs of Google and Azure out of cmd/fold. None of its tests runs those.
-TESTFLAGS  = -tags s3only -timeout $(TIMEOUT) -p $(JOBS) -parallel $(JOBS)
+TESTFLAGS  = -tags s3only,$(NO_ZSTD) -timeout $(TIMEOUT) -p $(JOBS) -parallel $(JOBS)
 TIER      := $(GO) run ./internal/tools/suite/cmd/tier
 LUCK       = $(GO) run ./internal/tools/luck -runs $(or $(RUNS),5) -busy $(or $(BUSY),4) -- $(TESTFLAGS)
 
 # A race ends its process at once. Otherwise nobody would read the report of a child that a test kills later.
 RACE       = CGO_ENABLED=1 GORACE=halt_on_error=1 $(GO) test -race -vet=off $(TESTFLAGS)
 
-# The compiler and the tests take less CPU if they collect garbage less often. The benchmarks keep Go's default.
-test test-long testtools layouts luck luck-long race race-short checkgenerate vet api: export GOGC = 400
+# With this tag, Pebble does not compile zstd in C, which no store uses.
+NO_ZSTD := pebblegozstd
+
+# These packages are compiled without inlining, since no test depends on their speed. The models' searches do.
+MODULE      := github.com/typedfold/fold
+NOT_INLINED := $(addprefix $(MODULE)/,cmd/fold internal/cli internal/proof internal/testkit/rig internal/tools/samples) \
+	github.com/aws github.com/Azure cloud.google.com github.com/bufbuild github.com/google/cel-go
+QUICK_FLAGS := -tags=$(NO_ZSTD) -gcflags=all=-dwarf=false $(foreach p,$(NOT_INLINED),'-gcflags=$(p)/...=-dwarf=false -l') \
+	-gcflags=$(MODULE)/internal/proof/modelcheck/...=-dwarf=false $(shell $(GO) env GOFLAGS)
+
+# Pebble's only other C code calls calloc and free. On Linux, Go links that quicker by itself than through the C compiler.
+LINK = $(if $(filter linux,$(shell $(GO) env GOOS)),-ldflags=-linkmode=internal)
+
+# These targets compile with less CPU, and share what they compile. Benchmarks and releases keep Go's defaults.
+QUICK := demo test test-long testtools generate checkgenerate vet lint api race race-short luck luck-long life layouts \
+	partitions nginx bench-build
+$(QUICK): export GOFLAGS = $(QUICK_FLAGS)
+$(QUICK): export GOGC = 400
 
 # The last release, with which make api compares.
 RELEASED ?= aefefe99
@@ -49,11 +65,11 @@ demo: ## Show routers survive kill -9 and undo a bad change, on a NATS server in
 
 .PHONY: test
 test: ## Run the first tier of tests: all that need only this module, with servers in the process
-	FOLD_TEST_LONG= $(TIER) -- $(GO) test -vet=off $(TESTFLAGS)
+	FOLD_TEST_LONG= $(TIER) -- $(GO) test -vet=off $(LINK) $(TESTFLAGS)
 
 .PHONY: test-long
 test-long: testtools ## Run the second tier: clusters, killed processes, old servers, other programs, the life and long searches
-	$(TIER) -long -- $(GO) test -vet=off $(TESTFLAGS)
+	$(TIER) -long -- $(GO) test -vet=off $(LINK) $(TESTFLAGS)
 
 .PHONY: check
 check: checkgenerate vet lint ## Check generated code, formatting and proto style, and run vet and staticcheck
@@ -106,7 +122,7 @@ checkgenerate: ## Check that generated code is what the proto files give
 
 .PHONY: vet
 vet: ## Run go vet
-	$(GO) vet -tags $(TAGS) ./...
+	$(GO) vet -tags $(TAGS),$(NO_ZSTD) ./...
 
 .PHONY: lint
 lint: ## Check formatting, proto style, and run staticcheck
@@ -114,7 +130,7 @@ lint: ## Check formatting, proto style, and run staticcheck
 		&& if [ -n "$$unformatted" ]; then echo "not formatted by gofmt:" >&2; echo "$$unformatted" >&2; exit 1; fi
 	$(TOOL) buf lint
 	for dir in $(WORKSPACES); do $(BUF_IN_DIR) lint || exit 1; done
-	$(TOOL) staticcheck -tags $(TAGS) ./...
+	$(TOOL) staticcheck -tags $(TAGS),$(NO_ZSTD) ./...
 
 .PHONY: api
 api: ## Check that no exported name of the last release is gone or changed; RELEASED=commit
@@ -278,7 +294,7 @@ protoc: ## Generate a user's workspace with an installed protoc (32 or newer), c
 .PHONY: nginx
 nginx: ## Run the guide's sample of Render against an installed nginx
 	@command -v nginx >/dev/null || { echo "nginx is not installed, or is not in PATH" >&2; exit 1; }
-	$(GO) test -tags nginx -count 1 -run '^TestNginx' ./internal/tools/samples
+	$(GO) test -tags nginx,$(NO_ZSTD) -count 1 -run '^TestNginx' ./internal/tools/samples
 
 .PHONY: monitoring
 monitoring: ## Check the metrics, alerts, board and a fold's page (needs prometheus, promtool and chromium); SCREENSHOTS=/dir

@@ -188,8 +188,8 @@ func writeWorkspace(t *testing.T) string {
 // useWorkspace compiles, vets and runs what was generated.
 func useWorkspace(t *testing.T, dir string) {
 	t.Helper()
-	goRun(t, dir, []string{"GOFLAGS=-mod=mod"}, "vet", "./...")
-	goRun(t, dir, []string{"GOFLAGS=-mod=mod"}, "test", "./...")
+	goRun(t, dir, []string{testkit.GoFlags("-mod=mod")}, "vet", "./...")
+	goRun(t, dir, []string{testkit.GoFlags("-mod=mod")}, "test", "./...")
 }
 
 func goRun(t *testing.T, dir string, env []string, args ...string) {

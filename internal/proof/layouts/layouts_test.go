@@ -129,8 +129,8 @@ func endedInFlight(err error) bool {
 func buildCommand(t *testing.T) string {
 	binary := filepath.Join(t.TempDir(), "fold")
 	ctx := testkit.Within(t, 10*testkit.Patience)
-	build := exec.CommandContext(ctx, "go", "build", "-tags", "s3only", "-buildvcs=false", "-ldflags=-s -w",
-		"-o", binary, root+"/cmd/fold")
+	build := exec.CommandContext(ctx, "go", "build", "-tags", "s3only,pebblegozstd", "-buildvcs=false",
+		"-ldflags=-s -w", "-o", binary, root+"/cmd/fold")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}

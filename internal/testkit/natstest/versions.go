@@ -109,7 +109,7 @@ func (v Version) build(ctx context.Context, path, exe string) error {
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
 	cmd := exec.CommandContext(ctx, "go", "install", "github.com/nats-io/nats-server/v2@v"+string(v))
-	cmd.Env = append(os.Environ(), "GOBIN="+dir, "GOFLAGS=-buildvcs=false", "GOWORK=off")
+	cmd.Env = append(os.Environ(), "GOBIN="+dir, testkit.GoFlags("-buildvcs=false"), "GOWORK=off")
 	if v == V2154 {
 		cmd.Env = append(cmd.Env, "GOTOOLCHAIN="+toolchainOfV2154)
 	}

@@ -110,7 +110,7 @@ func Build(ctx context.Context) (string, error) {
 	cmd := exec.CommandContext(ctx, "go", "build", "-modfile=tools/go.mod", "-ldflags=-s -w",
 		"-o", binary, "github.com/versity/versitygw/cmd/versitygw")
 	cmd.Dir = root
-	cmd.Env = append(os.Environ(), "GOFLAGS=-buildvcs=false", "GOWORK=off")
+	cmd.Env = append(os.Environ(), testkit.GoFlags("-buildvcs=false"), "GOWORK=off")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("s3test: build the server in %v: %w\n%s", buildTimeout, err, out)
 	}

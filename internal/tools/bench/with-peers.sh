@@ -11,4 +11,4 @@ cp go.mod go.sum "$tmp/"
 for module in $modules; do
 	"${GO:-go}" mod edit -require="$module" "$tmp/go.mod"
 done
-GOFLAGS="-mod=mod -modfile=$tmp/go.mod" "$@" "$folder"/*.go
+GOFLAGS="${GOFLAGS:-} -mod=mod -modfile=$tmp/go.mod" "$@" "$folder"/*.go

@@ -174,7 +174,7 @@ type repo struct {
 func newRepo(t *testing.T, l layout) *repo {
 	r := &repo{t: t, dir: stableDir(t), env: append(os.Environ(),
 		"PATH="+standIns(t)+string(os.PathListSeparator)+os.Getenv("PATH"), "FOLD="+testkit.Value(filepath.Abs(repository)),
-		"GOWORK=off", "GOFLAGS=-ldflags=-w -buildvcs=false", "GOPROXY="+goProxy(t), "GOSUMDB=off")}
+		"GOWORK=off", testkit.GoFlags("-ldflags=-w -buildvcs=false"), "GOPROXY="+goProxy(t), "GOSUMDB=off")}
 	for name, text := range l.files {
 		r.write(name, text)
 	}

@@ -149,7 +149,7 @@ func startShell(t *testing.T, dir string, env []string) *shell {
 		"EDGE_NATS=nats://"+startProxy(t, sh.nats), "EDGE_LISTEN=127.0.0.1:0",
 		envRepository+"="+checkout, envNATS+"="+sh.nats, envRouter+"="+sh.router,
 		"GOPATH="+goPath, "GOBIN="+filepath.Join(goPath, "bin"), "GOMODCACHE="+goOutput(t, "env", "GOMODCACHE"),
-		"GOFLAGS=-ldflags=-w", // linking is faster without debug information
+		testkit.GoFlags("-ldflags=-w"), // linking is faster without debug information
 		"GOPROXY="+goProxy(t), "GOSUMDB=off")
 	cmd.Env = append(cmd.Env, env...)
 	if sh.stdin, err = cmd.StdinPipe(); err != nil {

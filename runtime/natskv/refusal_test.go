@@ -1,4 +1,4 @@
-package natsdial_test
+package natskv_test
 
 import (
 	"crypto/tls"
@@ -11,10 +11,10 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 
-	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/internal/nats/natsdial"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/runtime/natskv"
 )
 
 const issuer = "ACRMNSPYDDFKHFAWIXHF66EHJQRYSYPQ3YCGMYCVT2FWMBFNU6L6KY37" // a public key
@@ -51,8 +51,10 @@ func TestWrongSettingsAreARefusalAndAnExpiredServerIsNot(t *testing.T) {
 		{"has expired", secure, nats.Secure(&tls.Config{RootCAs: roots, Time: afterExpiry}), false},
 	} {
 		t.Run(c.failure, func(t *testing.T) {
-			nc, err := fold.Connect(testkit.Context(t), c.url, c.option)
+			options := natskv.ConnectOptions{URL: c.url, Background: true, Extra: []nats.Option{c.option}}
+			conn, err := natskv.Connect(testkit.Context(t), options)
 			testkit.Must(t, err)
+			nc := testkit.Value(conn.JetStream()).Conn()
 			defer nc.Close()
 			testkit.Eventually(t, "the failure is known, and is judged rightly", func() bool {
 				return strings.Contains(natsdial.WhyDown(nc), c.failure) && natsdial.LoginRefused(nc) == c.refused

@@ -27,7 +27,8 @@ func ExampleNew() {
 	defer db.Close()
 
 	_, err = db.Tables.Account.Put(ctx, &validatetestv1.Account{Id: "ann", Age: 200, Parity: 1})
-	if rejection, ok := errors.AsType[*fold.Rejection](err); ok {
+	isStored := errors.As(err, new(*fold.WrittenError))
+	if rejection, ok := errors.AsType[*fold.Rejection](err); ok && !isStored {
 		fmt.Println(rejection.Code, rejection.Field)
 	}
 	// Output:

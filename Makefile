@@ -36,7 +36,7 @@ RACE       = CGO_ENABLED=1 GORACE=halt_on_error=1 $(GO) test -race -vet=off $(TE
 # With this tag, Pebble does not compile zstd in C, which no store uses.
 NO_ZSTD := pebblegozstd
 
-# These packages are compiled without inlining, since no test depends on their speed. The models' searches do.
+# These packages are compiled without inlining, since no test depends on their speed. modelcheck is the exception.
 MODULE      := github.com/typedfold/fold
 NOT_INLINED := $(addprefix $(MODULE)/,cmd/fold internal/cli internal/proof internal/testkit/rig internal/tools/samples) \
 	github.com/aws github.com/Azure cloud.google.com github.com/bufbuild github.com/google/cel-go

@@ -67,7 +67,10 @@ type TableConfig struct {
 	byTypes bool
 }
 
-func (c TableConfig) isFor(d *desc) bool { return c.d == d || c.byTypes && c.d.types == d.types }
+func (c TableConfig) isFor(d *desc) bool {
+	matchesByTypes := c.byTypes && c.d.types == d.types
+	return c.d == d || matchesByTypes
+}
 
 // ForHooks is ForTable for the result of a generated function such as WithRouteHooks, which determines its table. It
 // also returns a nil message of the table's type, or nil if the option sets no hooks.

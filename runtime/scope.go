@@ -145,7 +145,8 @@ func warnIfOutsideScope(f *Fold, t *table, key string) {
 	if f.o.Scope.Contains(key) || t.warnedOfScope.Load() {
 		return
 	}
-	if hasEvicted := f.Cursor().SeenEvicting && hasKeptRows(f); !hasEvicted || t.warnedOfScope.Swap(true) {
+	hasEvicted := f.Cursor().SeenEvicting && hasKeptRows(f)
+	if !hasEvicted || t.warnedOfScope.Swap(true) {
 		return
 	}
 

@@ -23,13 +23,12 @@ func (t *table) isUnusable() bool {
 	return t.failedKey() != "" && !t.hasServed.Load() && t.rejectedKeys.Load() > 0
 }
 
-// warnOfUnusable logs once for each table that it keeps the fold from being ready.
+// warnOfUnusable warns once for each table that keeps the fold from being ready.
 func (k *tableSink) warnOfUnusable() {
 	for _, t := range k.tables {
-		key := t.failedKey()
-		if key != "" && t.isUnusable() && !t.warnedOfUnusable.Swap(true) {
-			k.log.Warn("fold: not ready, since the program rejects every row of a table", "table", t.Name, "key", key,
-				"hint", "roll the program back, or correct or delete the rows")
+		if t.isUnusable() && !t.warnedOfUnusable.Swap(true) {
+			k.log.Warn("fold: not ready, since the program rejects every row of a table",
+				"table", t.Name, "key", t.failedKey(), "hint", "roll the program back, or correct or delete the rows")
 		}
 	}
 }
@@ -44,7 +43,7 @@ func (k *tableSink) appendUsableOp(ops []store.Op, t *table, batches []*follower
 	}
 
 	var newest uint64
-	hasRestarted := false // the revisions are those of a changed log
+	logChanged := false
 	for _, b := range batches {
 		for u := range t.updates(b) {
 			switch {
@@ -53,7 +52,7 @@ func (k *tableSink) appendUsableOp(ops []store.Op, t *table, batches []*follower
 				newest = max(newest, k.store.Cursor().Revision())
 			default:
 				newest = max(newest, u.Version.Seq())
-				hasRestarted = hasRestarted || u.Version.Seq() <= t.usableTo
+				logChanged = logChanged || u.Version.Seq() <= t.usableTo
 			}
 		}
 	}
@@ -62,7 +61,7 @@ func (k *tableSink) appendUsableOp(ops []store.Op, t *table, batches []*follower
 	switch {
 	case isUsable && newest > 0:
 		return append(ops, rowcodec.SetCounter(t.usableRecord(), newest))
-	case hasRestarted:
+	case logChanged:
 		return append(ops, store.Op{Key: store.MetaKey(t.usableRecord()), Delete: true})
 	}
 	return ops

@@ -130,7 +130,9 @@ func (p *program) adoptLog(ctx context.Context, f *adoptFlags, path string, prog
 func (p *program) confirmAdoption(ctx context.Context, f *adoptFlags, a *adoption, prog *progress) error {
 	// A program that starts creates a missing bucket, so the fold may be the only copy. Without --yes, the question shows that.
 	// But the nodes of a fleet keep such rows unless the permit is forced.
-	if (f.yes || f.fleet) && !f.force && a.Rows > 0 && a.Removed == a.Rows {
+	removesAll := a.Rows > 0 && a.Removed == a.Rows
+	needsForce := removesAll && (f.yes || f.fleet)
+	if needsForce && !f.force {
 		return &cli.Error{Code: cli.ExitFailed, Err: fmt.Errorf("bucket %q has none of the fold's %s; nothing was changed", a.Bucket, plural(a.Rows, "key")),
 			Advice: "to keep the rows, first run " + a.keepCommand() + "; to remove them all, add --force"}
 	}

@@ -148,7 +148,8 @@ func (c *applyChange) print(w io.Writer) {
 		}
 	}
 	separator := "   "
-	if len(c.Fields) > 1 || len(c.Fields) == 1 && c.Fields[0].Elements != nil {
+	beginsWithElements := len(c.Fields) > 0 && c.Fields[0].Elements != nil
+	if len(c.Fields) > 1 || beginsWithElements {
 		separator = "\n    "
 	}
 	for _, field := range c.Fields {

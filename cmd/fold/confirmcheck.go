@@ -113,8 +113,12 @@ func (x *confirmRun) checkNode(ctx context.Context) error {
 	}
 
 	s, err := liveStatus(ctx, x.Path)
-	if err == nil && (s.State != runtime.StateLive || s.CatchingUp) {
+	if err != nil {
+		return err
+	}
+
+	if s.State != runtime.StateLive || s.CatchingUp {
 		return unconfirmable(x.hintCatchUp(), "the node in %s is %s, and has not caught up", x.Path, s.State)
 	}
-	return err
+	return nil
 }

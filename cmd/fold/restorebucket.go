@@ -173,7 +173,8 @@ func (p *program) restoreBucket(ctx context.Context, f *restoreFlags, path strin
 // warnOfUnconfirmed warns if the store may have rows that were deleted or changed without its knowledge.
 func (p *program) warnOfUnconfirmed(s store.Store, path string) error {
 	d, err := heal.DoubtOf(s)
-	if err != nil || d.Unconfirmed == 0 && !d.Unmarked {
+	isConfirmed := d.Unconfirmed == 0 && !d.Unmarked
+	if err != nil || isConfirmed {
 		return err
 	}
 

@@ -58,8 +58,35 @@ func (l *sizedLog) info() kv.LogInfo {
 	return log
 }
 
+// gapCounts counts the gaps that a test has judged.
+type gapCounts struct{ excused, lost int }
+
+// judge fails the test if a cursor resumes although the log has evicted a later revision.
+func (n *gapCounts) judge(t *testing.T, seed uint64, l *sizedLog, log kv.LogInfo) {
+	t.Helper()
+	for cursor := range log.First - 1 {
+		req := kv.OpenRequest{After: kv.CursorAt(cursor), Known: kv.LogIdentity{Floor: l.floor}}
+		resumes := CanResume(req, log)
+		switch {
+		case l.evicted > cursor && resumes:
+			t.Fatalf("seed %d: resumes after %d, although %d was evicted: %+v", seed, cursor, l.evicted, log)
+		case l.evicted > cursor:
+			n.lost++
+		case resumes:
+			n.excused++
+		}
+	}
+}
+
+func (n *gapCounts) wantBothKinds(t *testing.T) {
+	t.Helper()
+	if n.excused == 0 || n.lost == 0 {
+		t.Errorf("%d gaps were excused and %d were losses, want some of each", n.excused, n.lost)
+	}
+}
+
 func TestNoEvictionBySizePassesForAnOverwrite(t *testing.T) {
-	excused, lost := 0, 0
+	var gaps gapCounts
 	for seed := range uint64(400) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		l := sizedLog{floor: kv.Floor{Life: Unlimited, Bytes: 60, Messages: Unlimited}, history: 1 + random.IntN(3)}
@@ -70,29 +97,14 @@ func TestNoEvictionBySizePassesForAnOverwrite(t *testing.T) {
 		keys := 1 + random.Uint64N(9)
 		for range 60 {
 			l.write(random.Uint64N(keys), 1+random.Uint64N(2)*(largestMessage-1), random.IntN(5) == 0)
-			log := l.info()
-
-			for cursor := range log.First - 1 {
-				req := kv.OpenRequest{After: kv.CursorAt(cursor), Known: kv.LogIdentity{Floor: l.floor}}
-				resumes := CanResume(req, log)
-				switch {
-				case l.evicted > cursor && resumes:
-					t.Fatalf("seed %d: resumes after %d, although %d was evicted: %+v", seed, cursor, l.evicted, log)
-				case l.evicted > cursor:
-					lost++
-				case resumes:
-					excused++
-				}
-			}
+			gaps.judge(t, seed, &l, l.info())
 		}
 	}
-	if excused == 0 || lost == 0 {
-		t.Errorf("%d gaps were excused and %d were losses, want some of each", excused, lost)
-	}
+	gaps.wantBothKinds(t)
 }
 
 func TestNoCompactionHidesAnEvictionBySize(t *testing.T) {
-	excused, lost := 0, 0
+	var gaps gapCounts
 	for seed := range uint64(200) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		l := sizedLog{floor: kv.Floor{Life: Unlimited, Bytes: 60, Messages: Unlimited}, history: 1}
@@ -105,24 +117,10 @@ func TestNoCompactionHidesAnEvictionBySize(t *testing.T) {
 			}
 			log := l.info()
 			log.ServerTime = log.ServerTime.Add(time.Hour)
-
-			for cursor := range log.First - 1 {
-				req := kv.OpenRequest{After: kv.CursorAt(cursor), Known: kv.LogIdentity{Floor: l.floor}}
-				resumes := CanResume(req, log)
-				switch {
-				case l.evicted > cursor && resumes:
-					t.Fatalf("seed %d: resumes after %d, although %d was evicted: %+v", seed, cursor, l.evicted, log)
-				case l.evicted > cursor:
-					lost++
-				case resumes:
-					excused++
-				}
-			}
+			gaps.judge(t, seed, &l, log)
 		}
 	}
-	if excused == 0 || lost == 0 {
-		t.Errorf("%d gaps were excused and %d were losses, want some of each", excused, lost)
-	}
+	gaps.wantBothKinds(t)
 }
 
 func TestCanResumeUnderBothLimits(t *testing.T) {

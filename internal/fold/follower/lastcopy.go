@@ -13,17 +13,6 @@ import (
 // This file finds out whether a stopped fold has the last copy of some rows. Each node writes back only its own scope
 // after a bucket was lost, so a bucket that looks refilled to one node may have nothing of another.
 
-// Owner is embedded by a fold. It lets [Of] find the follower, without a method that users would see.
-type Owner struct{ f *Follower }
-
-func (o *Owner) ownFollower() *Follower { return o.f }
-
-// Own makes f the follower of o.
-func Own(o *Owner, f *Follower) { o.f = f }
-
-// Of returns the follower of a fold.
-func Of(fold interface{ ownFollower() *Follower }) *Follower { return fold.ownFollower() }
-
 // rowFate is what a changed log has for a row of the store.
 type rowFate int
 

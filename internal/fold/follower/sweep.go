@@ -128,7 +128,8 @@ func (f *Follower) nextReading(ctx context.Context, swept *reading, busy bool) *
 	}
 	// Under a size limit any write may evict, and a fold with a scope sees those of other keys late.
 	bySize := eviction.Of(info.Retention).BySize()
-	due := bySize && (busy && !f.cfg.Scope.IsAll() || f.Status().Cursor.Revision() > info.Last)
+	mayMissWrites := busy && !f.cfg.Scope.IsAll()
+	due := bySize && (mayMissWrites || f.Status().Cursor.Revision() > info.Last)
 	if !due {
 		guess := seenAt(info, info.Last)
 		guess.Now, guess.TTLs = guess.Now+time.Since(swept.at).Nanoseconds(), true

@@ -58,7 +58,8 @@ func (p *Plan) addRemoval(key string) (err error) {
 	if c.Old.TTL, err = store.TTLOf(h.store, key, c.Old.Written.Revision); err != nil {
 		return err
 	}
-	if p.tooOld(&c.Old) || !c.Old.Exists && policy.Evicts() {
+	mayBeEvicted := !c.Old.Exists && policy.Evicts()
+	if p.tooOld(&c.Old) || mayBeEvicted {
 		return nil
 	}
 	c.OldRejected = !c.Old.Exists
@@ -90,7 +91,8 @@ func (p *Plan) fromLastPurge(changes []*Change) []*Change {
 // So does an eviction by size, which counts only if the caller has asked for purged rows.
 func (p *Plan) agedOutEarly(c *Change) bool {
 	bySize := eviction.Of(p.Log.Retention).BySize()
-	return c.Op == kv.OpAgedOut && c.Old.Exists && !p.tooOld(&c.Old) && (p.selection.Purged || !bySize)
+	countsAsPurge := p.selection.Purged || !bySize
+	return c.Op == kv.OpAgedOut && c.Old.Exists && !p.tooOld(&c.Old) && countsAsPurge
 }
 
 // spansUntil reports whether a purge may have come before Until, although the node found it later.

@@ -13,6 +13,7 @@ const NonBlock = syscall.O_NONBLOCK
 
 // Lock locks f until it is closed or the process exits. It returns false if the lock is held through another open file,
 // even one of this process. On a system without flock it returns ErrNoLocks.
+// If another caller may want the lock at once, close f through [Locked].
 func Lock(f *os.File, mode Mode) (got bool, err error) {
 	how := syscall.LOCK_EX
 	if mode&Shared != 0 {

@@ -66,8 +66,8 @@ The permit works once. It becomes invalid if the bucket is re-created again or t
 
 With --fleet the permit goes through NATS to every node of fold.Open that a re-created or restored bucket has stopped,
 also to one that is down now. DIR is then any of these nodes, or an artifact of one, and shows what that one will lose.
-If nodes differ in scope, first run fold restore-bucket on one of each. Without --force, a node of another scope stays
-stopped until its rows are written back.
+If nodes differ in scope, first run fold restore-bucket to its end on one of each. Without --force, a node of another
+scope stays stopped until its rows are written back.
 
 A fleet's permit is valid only for this re-creation or restore, and for each node until it has caught up. Nodes find
 it within 15 s, or 35 ms per node in a large fleet.

@@ -25,25 +25,31 @@ const (
 // firstMissing returns the first key whose row is lost although nobody has agreed to that, or "".
 //
 // A lost row was deleted while this node was away if most of its siblings were restored, since the store that they
-// came from had it in scope too. In the scope checked, the operator has agreed to any loss but that of all rows.
+// came from had it in scope too. In the checked scope, the operator has agreed to any loss but that of all rows.
 func firstMissing(fates map[string]rowFate, checked kv.Scope) (missing string) {
-	parent := func(key string) string { return key[:strings.LastIndexByte(key, '.')+1] }
+	type siblings struct {
+		parent    string
+		isChecked bool // a prefix can end within a token
+	}
+	siblingsOf := func(key string) siblings {
+		return siblings{parent: key[:strings.LastIndexByte(key, '.')+1], isChecked: checked.Contains(key)}
+	}
 
-	surplus := map[string]int{} // of restored rows over lost ones, by parent
+	surplus := map[siblings]int{} // of restored rows over lost ones
 	losesAll := true
 	for key, fate := range fates {
 		switch fate {
 		case rowLost:
-			surplus[parent(key)]--
+			surplus[siblingsOf(key)]--
 		case rowRestored:
-			surplus[parent(key)]++
+			surplus[siblingsOf(key)]++
 		}
 		losesAll = losesAll && fate == rowLost
 	}
 
 	for key, fate := range fates {
 		isAgreed := checked.Contains(key) && !losesAll
-		wasDeleted := surplus[parent(key)] > 0
+		wasDeleted := surplus[siblingsOf(key)] > 0
 		isEarliest := missing == "" || key < missing
 		if fate == rowLost && !isAgreed && !wasDeleted && isEarliest {
 			missing = key
@@ -53,7 +59,7 @@ func firstMissing(fates map[string]rowFate, checked kv.Scope) (missing string) {
 }
 
 // MissingRow returns the key of a lasting row that nobody has written back, or "". The operator has compared a store
-// of the scope checked with the log at a revision. listed counts the keys that it has read from the log.
+// of the checked scope with the log at a revision. listed counts the keys that it has read from the log.
 func (f *Follower) MissingRow(
 	ctx context.Context, checked kv.Scope, revision uint64,
 ) (missing string, listed uint64, _ error) {
@@ -79,8 +85,8 @@ func (f *Follower) MissingRow(
 	return firstMissing(fates, checked), listed, nil
 }
 
-// findFates sets the fate of each key of fates for which the log has a message. A restore after the revision permitted
-// may still be running, so it says nothing about the rows that it has not written.
+// findFates sets the fate of each key of fates for which the log has a message. A restore that wrote after the
+// permit's revision may still be running, so it says nothing about the rows that it has not written.
 func (f *Follower) findFates(ctx context.Context, fates map[string]rowFate, permitted uint64) (listed uint64, _ error) {
 	log, canList := f.cfg.Watcher.(kv.Reader)
 	if !canList {

@@ -9,7 +9,7 @@ import (
 )
 
 func TestFirstMissing(t *testing.T) {
-	checked := testkit.Value(kv.Prefixes("checked."))
+	checked := testkit.Value(kv.Prefixes("checked.", "host.a"))
 	for name, c := range map[string]struct{ lost, present, restored, want string }{
 		"an empty bucket":                {lost: "a.1 a.2", want: "a.1"},
 		"an earlier backup":              {lost: "a.3", present: "a.1 a.2", want: "a.3"},
@@ -17,6 +17,7 @@ func TestFirstMissing(t *testing.T) {
 		"a writer that repeats one row":  {lost: "a.1", present: "a.2", restored: "a.3", want: "a.1"},
 		"restored from a newer node":     {lost: "a.1", restored: "a.2 a.3"},
 		"only a nested scope restored":   {lost: "eu.b.1", restored: "eu.a.1 eu.a.2", want: "eu.b.1"},
+		"a prefix within a token":        {lost: "host.b1", restored: "host.a1 host.a2", want: "host.b1"},
 		"stale within the checked scope": {lost: "checked.1 checked.2", present: "checked.3"},
 		"unknown to the checked store":   {lost: "checked.1 checked.2", want: "checked.1"},
 	} {

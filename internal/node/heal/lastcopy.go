@@ -28,8 +28,9 @@ func (g *lastCopyGuard) check(ctx context.Context, c Config, f *runtime.Fold, p 
 	if p.Checked == "" {
 		return nil
 	}
-	isUnchanged := (g.last == log.Last && g.last > 0) || time.Now().Before(g.next)
-	if g.err != nil && g.permit == p && isUnchanged {
+	hasNoNewWrite := g.last == log.Last && g.last > 0
+	answerHolds := hasNoNewWrite || time.Now().Before(g.next)
+	if g.err != nil && g.permit == p && answerHolds {
 		return g.err
 	}
 
@@ -53,7 +54,7 @@ func (g *lastCopyGuard) check(ctx context.Context, c Config, f *runtime.Fold, p 
 type lastCopyError struct{ dir, key string }
 
 func (e *lastCopyError) Error() string {
-	return fmt.Sprintf("the node ignores the fleet's permit, since nobody has written back its rows such as %q", e.key)
+	return fmt.Sprintf("the node ignores the fleet's permit, since nobody has written back its rows, such as %q", e.key)
 }
 
 // Hint returns advice for the operator.
@@ -63,6 +64,6 @@ func (e *lastCopyError) Hint() string {
 		dir = e.dir
 	}
 	return fmt.Sprintf("to keep the rows, run `fold restore-bucket %[1]s --keep-later`, "+
-		"after which the node continues; if a newer node of its scope was written back, or to remove them, "+
+		"after which the node continues; to drop them, as after a restore from a newer node of its scope, "+
 		"run `fold adopt-log %[1]s --force`", shell.Words(dir))
 }

@@ -3,6 +3,7 @@ package rowtext
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 )
@@ -120,33 +121,40 @@ func subtract(from, other []element, offset int) (odd []oddElement, rest []eleme
 	return odd, rest
 }
 
-// diffReplaced returns the fields that differ where a long message takes the place of another, and marks both as
-// edited.
+// diffReplaced returns the fields that differ where long messages take the place of as many others, and marks those
+// messages as edited.
 func diffReplaced(path string, before, after side, removed, added []oddElement) (lines []string) {
-	for len(removed) > 0 && len(added) > 0 {
-		old := &removed[0]
-		next := &added[0]
-		if old.follows <= next.follows {
-			removed = removed[1:]
-		}
-		if next.follows <= old.follows {
-			added = added[1:]
-		}
+	replaced := longMessagesByGap(before, removed)
+	replacing := longMessagesByGap(after, added)
 
-		a := before.kid(old.at)
-		b := after.kid(next.at)
-		areLongMessages := a.showsMembers() && b.showsMembers() && min(len(old.text), len(next.text)) > 2*shortChange
-		if old.follows != next.follows || !areLongMessages {
+	for _, gap := range slices.Sorted(maps.Keys(replaced)) {
+		if len(replaced[gap]) != len(replacing[gap]) {
 			continue
 		}
 
-		old.isEdited = true
-		next.isEdited = true
-		for _, c := range diffMembers(nil, fmt.Sprintf("%s[%d].", path, next.at+1), a, b) {
-			lines = append(lines, strings.Split("~ "+c.Text("  "), "\n")...)
+		for i, old := range replaced[gap] {
+			next := replacing[gap][i]
+			old.isEdited = true
+			next.isEdited = true
+
+			prefix := fmt.Sprintf("%s[%d].", path, next.at+1)
+			for _, c := range diffMembers(nil, prefix, before.kid(old.at), after.kid(next.at)) {
+				lines = append(lines, strings.Split("~ "+c.Text("  "), "\n")...)
+			}
 		}
 	}
 	return lines
+}
+
+// longMessagesByGap groups the long messages among odd by the number of common elements before them.
+func longMessagesByGap(list side, odd []oddElement) map[int][]*oddElement {
+	gaps := map[int][]*oddElement{}
+	for i, e := range odd {
+		if list.kid(e.at).showsMembers() && len(e.text) > 2*shortChange {
+			gaps[e.follows] = append(gaps[e.follows], &odd[i])
+		}
+	}
+	return gaps
 }
 
 func elementLines(sign string, odd []oddElement) (lines []string) {

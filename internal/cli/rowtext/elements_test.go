@@ -27,6 +27,10 @@ func TestDiffShowsElements(t *testing.T) {
 			"more: [{id: a}, {id: b}, {id: LL, port: 1}]", "more: [{id: b}, {id: LL, port: 2}, {id: c}]",
 			`&{1 unchanged [- [1] {"id":"a"} + [3] {"id":"c"} ~ more[2].port: 1 -> 2]}`,
 		},
+		{
+			"more: [{id: LL}]", "more: [{id: aLL}, {id: bLL}]",
+			strings.ReplaceAll(`&{0 unchanged [- [1] {"id":"LL"} + [1] {"id":"aLL"} + [2] {"id":"bLL"}]}`, "L", long),
+		},
 	} {
 		var rows []Row
 		r := newTables(t).reader(func(row Row) error {

@@ -52,7 +52,8 @@ func proxyRefusal(e *connect.Error) error {
 	case "413":
 		return nova.ErrProxyLimit
 	case "414", "431":
-		return fmt.Errorf("a proxy refused the request's headers as too large (HTTP %s), so nothing was written; "+
+		return fmt.Errorf("a proxy refused the request's headers as too large (HTTP %s), "+
+			"so "+nova.TextNothingWas+"written; "+
 			"raise its limit (in nginx, large_client_header_buffers; in HAProxy, tune.bufsize)", status)
 	}
 	return nil

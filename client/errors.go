@@ -3,6 +3,8 @@ package client
 import (
 	"errors"
 	"fmt"
+
+	"github.com/typedfold/fold/internal/nova"
 )
 
 // Errors to test for with [errors.Is].
@@ -44,7 +46,7 @@ func (e *SequenceError) Error() string {
 	if e.Resent {
 		return fmt.Sprintf("the tail is %d; the batch was resent, and an earlier attempt may have been appended", e.Tail.SeqNum)
 	}
-	return fmt.Sprintf("the tail is %d; nothing was appended", e.Tail.SeqNum)
+	return fmt.Sprintf("the tail is %d; "+nova.TextNothingWas+"appended", e.Tail.SeqNum)
 }
 
 // InvalidError is returned for invalid input. Retrying does not help.

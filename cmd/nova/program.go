@@ -36,10 +36,11 @@ func (p *program) run(ctx context.Context, args []string) int {
 		}
 		f, text := failureOf(err, codeOf(err)), err.Error()
 		f.Hint = hintOf(verb, err)
+		appendedNothing := errors.As(err, new(*partialError)) && f.Outcome == nova.NothingWritten
 		switch {
 		case f.Appended != nil:
 			text += "\nbefore that: " + f.Appended.String()
-		case errors.As(err, new(*partialError)) && f.Outcome == nova.NothingWritten && !strings.Contains(text, "nothing was "):
+		case appendedNothing && !strings.Contains(text, nova.TextNothingWas):
 			text += "\nnothing was appended"
 		}
 		if p.errorLog != nil {

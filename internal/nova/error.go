@@ -56,7 +56,7 @@ func (e *Error) Error() string {
 	case e.Indefinite():
 		return fmt.Sprintf("the outcome is unknown: %v", e.Err)
 	case e.Code == CodeUnavailable && e.Outcome == NothingWritten:
-		return fmt.Sprintf("nothing was written: %v", e.Err)
+		return fmt.Sprintf(TextNothingWas+"written: %v", e.Err)
 	}
 	return e.Err.Error()
 }
@@ -124,4 +124,6 @@ const (
 	TextTooLarge = "needs a NATS message of"
 	// TextToken is in a refusal that is due to the client's token, and not to the server's NATS user.
 	TextToken = "bearer token"
+	// TextNothingWas is in an error that says itself that nothing was written or appended.
+	TextNothingWas = "nothing was "
 )

@@ -42,7 +42,7 @@ func (k *tableSink) warnIfMissed(u *kv.Update) {
 	if t, key := k.rowMeantBy(u.Key, u.Version.Seq()); t != nil && k.stats.warnMissedDelete.allow() {
 		k.log.Warn("fold: a delete or purge has missed its row, since the row's key is escaped",
 			"table", t.Name, "deleted_key", u.Key, "row_key", key,
-			"hint", "repeat it with row_key, or use fold delete")
+			"hint", "repeat it with row_key, or use fold delete; check similar deletes too, since not all are logged")
 	}
 }
 

@@ -155,6 +155,9 @@ func evictedUpTo(ctx context.Context, b kv.Bucket, log kv.LogInfo) (uint64, erro
 	if !log.Mirror || !ok {
 		return eviction.UpTo(log), nil
 	}
+	if log.Filtered { // it may never reach the origin's revision
+		return log.Last + log.Lag, nil
+	}
 
 	origin, err := mirror.Bulk().Origin(ctx)
 	if err != nil {

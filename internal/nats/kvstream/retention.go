@@ -44,6 +44,7 @@ func (st *Stream) LogInfo(info *jetstream.StreamInfo) kv.LogInfo {
 		Mirror:    info.Config.Mirror != nil,
 		Connected: mirror.Active >= 0 && mirror.Active < originSilence,
 		Lag:       mirror.Lag,
+		Filtered:  IsFiltered(&info.Config),
 		Batches:   info.Config.AllowAtomicPublish || info.Config.Mirror != nil,
 		Bucket:    st.Bucket,
 		Created:   info.Created,

@@ -65,8 +65,11 @@ func StoredSubjects(s *jetstream.StreamSource) (subjects []string) {
 	return subjects
 }
 
-// CopiesAllKeys reports whether a mirror copies every key of its origin, whatever subject it stores them under.
-func CopiesAllKeys(m *jetstream.StreamSource) bool {
+// IsFiltered reports whether a stream mirrors only some keys of its origin.
+func IsFiltered(c *jetstream.StreamConfig) bool { return c.Mirror != nil && !copiesAllKeys(c.Mirror) }
+
+// copiesAllKeys reports whether a mirror copies every key of its origin, whatever subject it stores them under.
+func copiesAllKeys(m *jetstream.StreamSource) bool {
 	all := func(filter string) bool {
 		isWholeBucket := strings.HasSuffix(filter, ">") && strings.Count(filter, ".") <= 2 // as in $KV.<bucket>.>
 		return filter == "" || isWholeBucket

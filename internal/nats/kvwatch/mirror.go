@@ -28,6 +28,8 @@ import (
 //
 // So a mirror's watermark is the time at which it last heard from its origin. And under a size limit, the origin is
 // asked about a gap that may come from an outage.
+//
+// The origin can't judge a filtered mirror, since it does not say which keys the missing revisions had.
 
 // inContact is the age up to which a watermark shows that a mirror has had no outage since.
 const inContact = 3 * time.Second
@@ -51,7 +53,7 @@ func watermarkOf(info *jetstream.StreamInfo) int64 {
 // the origin to confirm that it ends where the mirror does.
 func (w *watch) watermark(info *jetstream.StreamInfo) int64 {
 	heard, c := watermarkOf(info), &info.Config
-	mayBePinned := c.Mirror != nil && c.MaxAge > 0 && c.AllowMsgTTL
+	mayBePinned := c.Mirror != nil && c.MaxAge > 0 && c.AllowMsgTTL && !kvstream.IsFiltered(c)
 	if !mayBePinned || heard == 0 {
 		return heard
 	}
@@ -99,9 +101,13 @@ func (w *watch) originEvicted(ctx context.Context, gap eviction.Gap, info *jetst
 		return false
 	}
 
+	hasOlderMessage := protocol.ResumeWindowOK(gap.After, log.First) // the best sign without the origin's answer
+	if log.Filtered {
+		return !hasOlderMessage
+	}
 	origin, err := w.src.readOrigin(ctx, info)
-	if err != nil { // an older message is the best sign that is left
-		return !protocol.ResumeWindowOK(gap.After, log.First)
+	if err != nil {
+		return !hasOlderMessage
 	}
 
 	gap.Floor.Life = eviction.Unlimited // the mirror's own state has shown that nothing has expired

@@ -266,7 +266,13 @@ func (f *fleet) addSite() {
 
 	config := f.mirror().Config
 	config.MirrorDirect = false // on one server, it would answer the reads of the hub's nodes
-	testkit.Value(f.js.UpdateStream(f.ctx, config))
+	if f.filter == "" {
+		testkit.Value(f.js.UpdateStream(f.ctx, config))
+	} else {
+		config.Mirror.FilterSubject = f.filter
+		testkit.Must(f.t, f.js.DeleteStream(f.ctx, config.Name))
+		testkit.Value(f.js.CreateStream(f.ctx, config))
+	}
 
 	f.add("x", mirrorBucket)
 	f.add("y", mirrorBucket)

@@ -46,6 +46,8 @@ type scenario struct {
 	name     string
 	config   fold.BucketConfig
 	mirrored bool
+	// filter is the subject that the mirror copies, or empty for all.
+	filter string
 	// noTTLs is the nodes' setting of that name.
 	noTTLs bool
 	// rough allows long absences. Without them, no write is ever lost.

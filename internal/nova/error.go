@@ -124,6 +124,6 @@ const (
 	TextTooLarge = "needs a NATS message of"
 	// TextToken is in a refusal that is due to the client's token, and not to the server's NATS user.
 	TextToken = "bearer token"
-	// TextNothingWas is in an error that says itself that nothing was written or appended.
+	// TextNothingWas is the common prefix of "nothing was written" and "nothing was appended".
 	TextNothingWas = "nothing was "
 )

@@ -29,7 +29,7 @@ import (
 // So a mirror's watermark is the time at which it last heard from its origin. And under a size limit, the origin is
 // asked about a gap that may come from an outage.
 //
-// The origin can't judge a filtered mirror, since it does not say which keys the missing revisions had.
+// A filtered mirror is not compared with its origin, since its missing revisions may belong to other keys.
 
 // inContact is the age up to which a watermark shows that a mirror has had no outage since.
 const inContact = 3 * time.Second

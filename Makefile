@@ -53,7 +53,7 @@ $(QUICK): export GOFLAGS = $(QUICK_FLAGS)
 $(QUICK): export GOGC = 400
 
 # The last release, with which make api compares.
-RELEASED ?= aefefe99
+RELEASED ?= e7886991
 
 .DEFAULT_GOAL := help
 

@@ -17,8 +17,12 @@ const intro = `<!-- Generated from the comments in proto/fold/v1/options.proto b
 
 # Options
 
-Every schema option, with its default and the effect of changing it. The guides are [Schemas](../guides/schema.md) and
-[Schema changes](../guides/schema-changes.md), which defines SAFE, REINDEX, REFOLD and BREAKING.
+This page lists every option that you can set in a proto file, with its default. For examples, see
+[Schemas](../guides/schema.md).
+
+A node is a process of your program, and keeps its rows in a store on its own disk. So each option also says what a
+node does with its existing store if you change the option. The word in parentheses, such as SAFE or BREAKING, is the
+class of the change, as error messages and [Schema changes](../guides/schema-changes.md) name it.
 `
 
 // page is the reference of the options in dir's options.proto. It fails when something there has no comment.
@@ -85,7 +89,7 @@ func (w *writer) message(m protoreflect.MessageDescriptor) {
 		f := m.Fields().Get(i)
 		fmt.Fprintf(&w.out, "\n### %s.%s\n\nType: %s\n", m.Name(), f.Name(), typeOf(f))
 		text := w.comment(f)
-		for _, part := range []string{"\nDefault: ", "\nChanged: "} {
+		for _, part := range []string{"\nDefault: ", "\nIf you change it: "} {
 			if !strings.Contains(text, part) {
 				w.problems = append(w.problems, fmt.Errorf("the comment of %s has no line that begins with %q", f.FullName(), strings.TrimSpace(part)))
 			}
@@ -140,9 +144,9 @@ func linesOf(at protoreflect.SourceLocation) string {
 	return strings.TrimSpace(out.String())
 }
 
-var lineStart = regexp.MustCompile(`^(Default|Changed): `)
+var lineStart = regexp.MustCompile(`^(Default|If you change it): `)
 
-// text writes a comment: its paragraphs and lists as they are, and Default and Changed as a list.
+// text writes a comment: its paragraphs and lists as they are, and "Default" and "If you change it" as a list.
 func (w *writer) text(comment string) {
 	w.out.WriteByte('\n')
 	indent := ""
@@ -167,10 +171,15 @@ func (w *writer) cell(d protoreflect.Descriptor) string {
 	return strings.ReplaceAll(w.code(strings.Join(strings.Fields(w.comment(d)), " ")), "|", `\|`)
 }
 
-var codeWord = regexp.MustCompile(`\[[^\]\s]+\]\+|\{[^}\s]+\}|"[^"\s]+"|[A-Za-z][A-Za-z0-9]*(?:_[A-Za-z0-9]+)+|\[16\]byte|fold\.[A-Z]\w+`)
+var codeWord = regexp.MustCompile("`[^`]+`|" +
+	`\[[^\]\s]+\]\+|\{[^}\s]+\}|"[^"\s]+"|[A-Za-z][A-Za-z0-9]*(?:_[A-Za-z0-9]+)+|\[16\]byte|fold\.[A-Z]\w+`)
 
-// code puts names and patterns of a text between backticks.
+var guidePath = regexp.MustCompile(`docs/([a-z/-]+\.md)`)
+
+// code puts names and patterns of a text between backticks, unless they have them, and links the paths of guides.
 func (w *writer) code(text string) string {
+	text = guidePath.ReplaceAllString(text, "[$1](../$1)")
+
 	return codeWord.ReplaceAllStringFunc(text, func(word string) string {
 		if strings.ContainsAny(word[:1], "[{\"") || strings.HasPrefix(word, "fold.") || w.words[word] {
 			return "`" + strings.Trim(word, `"`) + "`"

@@ -39,13 +39,13 @@ extend google.protobuf.MessageOptions {
   // table.
   Table table = 50737;
 }
-// Table is a table.
+// Table has ` + "`one_thing`" + `. See docs/guides/schema.md.
 message Table {
   // The kinds, [a-z_]+ as by_kind | {x...}.
   //
   // Default: KIND_ONE, of
   // one_thing.
-  // Changed: "ONE".
+  // If you change it: "ONE".
   repeated Kind one_thing = 7;
 }
 // Kind is a kind.
@@ -68,7 +68,7 @@ enum Kind {
 
 ## Table
 
-Table is a table.
+Table has ` + "`one_thing`" + `. See [guides/schema.md](../guides/schema.md).
 
 ### Table.one_thing
 
@@ -78,7 +78,7 @@ The kinds, ` + "`[a-z_]+` as by_kind | `{x...}`" + `.
 
 - Default: ` + "`KIND_ONE`" + `, of
   ` + "`one_thing`" + `.
-- Changed: ` + "`ONE`" + `.
+- If you change it: ` + "`ONE`" + `.
 
 ## Kind
 
@@ -93,9 +93,9 @@ Kind is a kind.
 		t.Errorf("-want +have:\n%s", d)
 	}
 	for name, text := range map[string]string{
-		"fold.v1.Table.one_thing has no comment": strings.Replace(head+rest, "  // The kinds, [a-z_]+ as by_kind | {x...}.\n  //\n  // Default: KIND_ONE, of\n  // one_thing.\n  // Changed: \"ONE\".\n", "", 1),
+		"fold.v1.Table.one_thing has no comment": strings.Replace(head+rest, "  // The kinds, [a-z_]+ as by_kind | {x...}.\n  //\n  // Default: KIND_ONE, of\n  // one_thing.\n  // If you change it: \"ONE\".\n", "", 1),
 		"fold.v1.KIND_ONE has no comment":        strings.Replace(head+rest, "  // One, a fold.Time.\n", "", 1),
-		`begins with "Changed:"`:                 strings.Replace(head+rest, "Changed:", "Changes:", 1),
+		`begins with "If you change it:"`:        strings.Replace(head+rest, "If you change it:", "Changes:", 1),
 	} {
 		if _, err := pageText(text); err == nil || !strings.Contains(err.Error(), name) {
 			t.Errorf("error %v, want one that says %q", err, name)

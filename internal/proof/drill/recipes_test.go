@@ -273,7 +273,7 @@ func recreateAMirror(t *testing.T) {
 	s.contains(s.sectionOf("sites.md", "Deleted rows at a site"), "(#re-create-a-mirror)")
 
 	recreate := s.step("sites.md", heading, 0)
-	s.contains(recreate.before, "stop applying updates", "strict nodes are unready")
+	s.contains(recreate.before, "stop applying updates", "`fold.StrictReadiness` are unready")
 	looked := s.holdNextCopy(link)
 	s.run(recreate)
 	s.await("the node in memory refuses a mirror that has only some rows", slack, func() bool {

@@ -123,6 +123,9 @@ type node struct {
 	lease  lease
 	swept  sweeper
 	status runtime.FleetStatus
+	// permitted ends when the server denies one of subs, and unwatch releases it. Both are set while subs is.
+	permitted context.Context
+	unwatch   func()
 	// The node does not try to create or to enlarge the roster before these times.
 	createAfter, growAfter time.Time
 }
@@ -307,14 +310,20 @@ func (n *node) locate(ctx context.Context) error {
 
 // subscribe subscribes to questions, and begins to check the permissions for them. The caller must call result, which
 // waits for that check, and must unsubscribe if it fails.
+//
+// A server removes the subscriptions of a user who loses the permission, and does not restore them when the permission
+// is back. So the node subscribes again after any denial.
 func (n *node) subscribe(ctx context.Context) (result func() error) {
 	var check errgroup.Group
-	if n.subs != nil {
+	if n.subs != nil && n.permitted.Err() == nil {
 		return check.Wait
 	}
+
+	n.unsubscribe()
 	c := n.origin.channel
 	subjects := []string{c.ask(everyone), c.ask(n.self.Instance)}
 	reply := natsperm.FleetReply(c.bucket) + n.self.Instance
+	n.permitted, n.unwatch = natsperm.Watch(context.WithoutCancel(ctx), c.nc, subjects...)
 	ctx, stop := natsperm.Watch(ctx, c.nc, append(subjects, reply)...)
 	for _, subject := range subjects {
 		sub, err := c.nc.Subscribe(subject, func(msg *nats.Msg) { n.receive(c, msg) })
@@ -358,5 +367,8 @@ func (n *node) unsubscribe() {
 	for _, sub := range n.subs {
 		_ = sub.Unsubscribe() // fails only on a closed connection
 	}
-	n.subs = nil
+	if n.unwatch != nil {
+		n.unwatch()
+	}
+	n.subs, n.permitted, n.unwatch = nil, nil, nil
 }

@@ -31,7 +31,7 @@ func (w *writer) mutate(ctx context.Context, k anyKey, f mutateFunc) (anyKey, re
 	}
 	unconfirmed := errors.Is(err, ErrNotWritten) && !errors.Is(declined, ErrNotWritten)
 	if declined == nil || unconfirmed {
-		err = w.finish(began, err)
+		err = w.finish(ctx, began, err)
 	}
 	return written, revision{seq, log}, err
 }

@@ -50,23 +50,29 @@ type WriteCounts struct {
 	// Unknown counts the errors that match ErrOutcomeUnknown, and NotWritten those that match ErrNotWritten.
 	Unknown    uint64 `json:"unknown"`
 	NotWritten uint64 `json:"not_written"`
+	// Canceled counts such errors instead if the caller has canceled the call's context. They say nothing about the
+	// bucket. A deadline that passes is no cancellation.
+	Canceled uint64 `json:"canceled"`
 	// Conflict counts the errors that match ErrConflict. Refused counts all others, such as a *Rejection or ErrFencedOut.
 	Conflict uint64 `json:"conflict"`
 	Refused  uint64 `json:"refused"`
-	// FailedInARow counts the latest writes that were all Unknown or NotWritten. LastFailed is when the last one ended.
+	// FailedInARow counts the latest writes that were all Unknown or NotWritten, ignoring Canceled and Refused ones.
+	// LastFailed is when the last one ended.
 	FailedInARow uint64    `json:"failed_in_a_row,omitempty"`
 	LastFailed   time.Time `json:"last_failed,omitzero"`
 	// Times has the duration of each call, with its wait for this node.
 	Times Durations `json:"-"`
 }
 
-// counterOf returns the counter of the writes that end with err.
-func (c *WriteCounts) counterOf(err error) *uint64 {
+// counterOf returns the counter of the writes that end with err. canceled is true if the caller has given up.
+func (c *WriteCounts) counterOf(err error, canceled bool) *uint64 {
 	switch {
 	case err == nil:
 		return &c.Stored
 	case errors.As(err, new(*WrittenError)):
 		return &c.NotApplied
+	case canceled && (errors.Is(err, ErrOutcomeUnknown) || errors.Is(err, ErrNotWritten)):
+		return &c.Canceled
 	case errors.Is(err, ErrOutcomeUnknown):
 		return &c.Unknown
 	case errors.Is(err, ErrNotWritten):
@@ -94,7 +100,8 @@ func (s *writeStats) snapshot() *WriteCounts {
 }
 
 // count records a call that began at a time and has just returned err. A writer without a fold counts nothing.
-func (w *writer) count(began time.Time, err error) {
+// ctx must be the caller's own.
+func (w *writer) count(ctx context.Context, began time.Time, err error) {
 	v := w.views[w.desc]
 	if v == nil {
 		return
@@ -103,7 +110,7 @@ func (w *writer) count(began time.Time, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c := &s.counts
-	counter := c.counterOf(err)
+	counter := c.counterOf(err, errors.Is(ctx.Err(), context.Canceled))
 	*counter++
 	c.Times.add(took)
 
@@ -117,8 +124,8 @@ func (w *writer) count(began time.Time, err error) {
 }
 
 // finish counts a call like count, and returns its error with a hint if the bucket is lost.
-func (w *writer) finish(began time.Time, err error) error {
-	w.count(began, err)
+func (w *writer) finish(ctx context.Context, began time.Time, err error) error {
+	w.count(ctx, began, err)
 	if err == nil || w.views[w.desc] == nil || w.reader == nil || w.reader.Load() == nil {
 		return err
 	}
@@ -129,9 +136,9 @@ func (w *writer) finish(began time.Time, err error) error {
 }
 
 // finishCommit calls finish for each table of the batch.
-func (b *Batch) finishCommit(began time.Time, err error) error {
+func (b *Batch) finishCommit(ctx context.Context, began time.Time, err error) error {
 	for _, w := range b.tables {
-		err = w.finish(began, err)
+		err = w.finish(ctx, began, err)
 	}
 	return err
 }

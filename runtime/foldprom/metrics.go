@@ -236,6 +236,7 @@ func writes(s *scrape) {
 			s.set(float64(w.NotApplied), t.Name, "not_applied")
 			s.set(float64(w.Unknown), t.Name, "unknown")
 			s.set(float64(w.NotWritten), t.Name, "not_written")
+			s.set(float64(w.Canceled), t.Name, "canceled")
 			s.set(float64(w.Conflict), t.Name, "conflict")
 			s.set(float64(w.Refused), t.Name, "refused")
 		}

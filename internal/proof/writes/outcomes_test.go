@@ -231,7 +231,11 @@ func TestEveryFailedWriteHasOneTrueClass(t *testing.T) {
 						if stored := s.lastSiteWrite() > s.rev.Seq(); stored != wantStored {
 							t.Errorf("stored is %v after %v", stored, err)
 						}
-						wantCounted(t, s.DB, f.class)
+						if ctx.Err() != nil {
+							wantCounted(t, s.DB, "canceled")
+						} else {
+							wantCounted(t, s.DB, f.class)
+						}
 					})
 				})
 			}

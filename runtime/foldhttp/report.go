@@ -24,7 +24,7 @@ type Report struct {
 type FoldReport struct {
 	Name string `json:"name"`
 	runtime.Status
-	// NotReady is the error of Options.Ready, or empty.
+	// NotReady is why the fold fails /readyz, or empty.
 	NotReady string        `json:"not_ready,omitempty"`
 	Export   *ExportReport `json:"export,omitempty"`
 	// Problems has the most urgent one first.
@@ -63,7 +63,7 @@ func (s *Server) report(targets []foldprom.Target) Report {
 	for i, t := range targets {
 		f := &r.Folds[i]
 		f.Name, f.Status = t.Name, all[i]
-		if err := s.o.Ready(f.Status); err != nil {
+		if err := s.ready(t.Fold, f.Status); err != nil {
 			f.NotReady = err.Error()
 		}
 		if t.Exports != nil {

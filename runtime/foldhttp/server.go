@@ -29,6 +29,7 @@ import (
 // Options configure a Server. Every value is valid.
 type Options struct {
 	// Ready is the rule that every fold must pass for /readyz; default fold.Status.Ready. See also [StaleOK].
+	// The fold of a node with fold.StrictReadiness must also pass the default, whichever Server it is added to.
 	Ready func(runtime.Status) error
 	// Gatherer supplies the other metrics of /metrics, and must not have the folds'. The default has those of the Go
 	// runtime and the process.
@@ -162,15 +163,23 @@ func (v view) serveLive(w http.ResponseWriter, _ *http.Request) {
 	_, _ = fmt.Fprintln(w, "live")
 }
 
+// ready returns why a fold with this status fails /readyz, or nil.
+func (s *Server) ready(f *runtime.Fold, status runtime.Status) error {
+	if err := s.o.Ready(status); err != nil || !condition.IsStrict(f) {
+		return err
+	}
+	return status.Ready()
+}
+
 func (v view) serveReady(w http.ResponseWriter, r *http.Request) {
-	rule := v.o.Ready
+	rule := v.ready
 	if r.URL.Query().Get("stale") == "ok" {
-		rule = StaleOK
+		rule = func(_ *runtime.Fold, s runtime.Status) error { return StaleOK(s) }
 	}
 	var errs []error
 	targets := v.targets()
 	for i, s := range statuses(targets) {
-		if err := rule(s); err != nil {
+		if err := rule(targets[i].Fold, s); err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", targets[i].Name, err))
 		}
 	}

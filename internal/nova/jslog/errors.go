@@ -3,6 +3,7 @@ package jslog
 import (
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
@@ -47,13 +48,20 @@ func codeOf(err error) jetstream.ErrorCode {
 	return 0
 }
 
+// remedyFull must not change, since [IsFull] finds it in the errors of nodes of other releases.
+const remedyFull = "trim or remove streams, or give JetStream more storage"
+
+// IsFull reports whether NATS has refused a request for lack of storage. The error may come from another node, which
+// sends only its text.
+func IsFull(err error) bool { return err != nil && strings.Contains(err.Error(), remedyFull) }
+
 func remedyOf(err error) string {
 	if denied, ok := errors.AsType[*natsperm.Error](err); ok {
 		return denied.Hint()
 	}
 	switch codeOf(err) {
 	case codeAccountFull, codeMemoryFull, codeStorageFull:
-		return "trim or remove streams, or give JetStream more storage"
+		return remedyFull
 	case codeMaxConsumers:
 		return "each open read is a consumer: raise max_consumers of the NATS account, or default_max_consumers of the server"
 	case codeMaxStreams:
@@ -72,6 +80,8 @@ func remedyOf(err error) string {
 // translate gives JetStream's errors the names of this package.
 func translate(err error) error {
 	switch remedy := remedyOf(err); {
+	case codeOf(err) == codeAccountFull:
+		return &SetupError{Err: fmt.Errorf("the NATS account is full: %w", err), Remedy: remedy}
 	case remedy != "":
 		return &SetupError{Err: err, Remedy: remedy}
 	case errors.Is(err, jetstream.ErrStreamNotFound):

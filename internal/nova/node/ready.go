@@ -78,7 +78,7 @@ func await(ctx context.Context, result <-chan singleflight.Result) error {
 func (s *Stream) writable(ctx context.Context) error {
 	err := s.log.CheckEmptied(ctx) // a takeover can need longer than readyTimeout to find that out
 	if !errors.Is(err, jslog.ErrEmptied) {
-		_, err = s.ReadState(ctx)
+		_, err = s.confirmState(ctx)
 	}
 	if err != nil && !errors.Is(err, jslog.ErrNotFound) && !errors.Is(err, jslog.ErrDamaged) && !jslog.PublishDenied(err) {
 		return err

@@ -356,15 +356,6 @@ func (s *Stream) Fence(ctx context.Context, token string) (tail nova.Position, e
 	return tail, err
 }
 
-// ReadState returns the stream's state at some moment after the call began.
-func (s *Stream) ReadState(ctx context.Context) (st sequencer.State, err error) {
-	err = s.withLeader(ctx, func(p leaderClient) error {
-		st, err = p.ReadState(ctx)
-		return err
-	})
-	return st, err
-}
-
 // Trim removes the whole frames before a record, and returns the position of the oldest remaining record.
 func (s *Stream) Trim(ctx context.Context, record uint64) (nova.Position, error) {
 	var first nova.Position

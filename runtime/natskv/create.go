@@ -15,6 +15,7 @@ import (
 	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/internal/nats/kvstream"
+	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -160,6 +161,10 @@ func (c creator) createRefused(err error) error {
 	if jsclient.Code(err) == jsclient.CodeMaxBytesRequired {
 		return c.stream.Unsupported("create bucket", "MaxBytes", "needs a size limit in this account: "+err.Error(),
 			"set fold.BucketConfig.MaxBytes")
+	}
+	if denied, ok := errors.AsType[*natsperm.Error](err); ok && !denied.Subscribe {
+		return fmt.Errorf("create: the bucket does not exist, and creating it needs the role owner "+
+			"(see `fold permissions --help`): %w", err)
 	}
 	if jsclient.Code(err) == jsclient.CodeNotClustered {
 		return fmt.Errorf("create: %w; set fold.BucketConfig.Replicas to 1, or connect to a cluster", err)

@@ -296,13 +296,22 @@ func (in *applyInput) planRow(index int, r rowtext.Row) plan.Row {
 	case row.Exact:
 		var err error
 		if m, err = decodeValue(t, row.Key, row.Value); err == nil {
-			_, err = t.Encode(m, t.KeyOnly(row.Key))
+			err = checkRaw(t, row.Key, m)
 		}
 		if err != nil && !tables.NodesAccept(err) {
 			in.unwritable[index] = fmt.Errorf("nodes would reject the $raw value, so %w: %w", errNeedsForce, err)
 		}
 	}
 	return row
+}
+
+// checkRaw checks the message that a $raw value decodes to.
+func checkRaw(t *tables.Table, key string, m proto.Message) error {
+	if t.Codec.HasUnknownEnumName(m) { // nodes accept the value, but the message can't be encoded again
+		return cmp.Or(t.Validate(m), t.CheckPatterns(m))
+	}
+	_, err := t.Encode(m, t.KeyOnly(key))
+	return err
 }
 
 func decodeValue(t *tables.Table, key string, v plan.Value) (proto.Message, error) {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/nats/natsdial"
+	sides "github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
@@ -168,5 +169,7 @@ func (f *serverFlags) bind(ctx context.Context, env func(string) string, name st
 	if err != nil {
 		return conn, nil, fmt.Errorf("open bucket: %w", err)
 	}
+
+	sides.GuardRows(b)
 	return conn, b, nil
 }

@@ -73,6 +73,9 @@ func (b *Bucket) writeBatch(ctx context.Context, batch kv.Batch) (kv.Version, er
 	if err := b.ready(ctx); err != nil {
 		return kv.Version{}, err
 	}
+	if err := b.guardRows(ctx, b, batch.Ops); err != nil {
+		return kv.Version{}, err
+	}
 	if err := b.stream.Require(ctx, b.checkAtomicPublish); err != nil {
 		return kv.Version{}, err
 	}

@@ -117,7 +117,7 @@ func (l bulkLog) admit(ctx context.Context, ops []kv.BatchOp) (*Bucket, error) {
 	case fence != 0:
 		return nil, bulk.ErrNeedsBatch
 	}
-	b, err := l.b.writeTarget(ctx)
+	b, err := l.b.rowTarget(ctx, ops...)
 	for i := 0; i < len(ops) && err == nil; i++ {
 		if err = ops[i].ValidateKey(); err == nil {
 			err = b.checkWrite(ctx, ops[i].Key, ops[i].Put)

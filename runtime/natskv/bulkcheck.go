@@ -19,7 +19,7 @@ import (
 func (l bulkLog) Check(ctx context.Context, ops []kv.BatchOp, atomic bool) error {
 	bounded, cancel := l.b.stream.Deadline(ctx)
 	defer cancel()
-	b, err := l.b.writeTarget(bounded)
+	b, err := l.b.rowTarget(bounded, ops...)
 	if err != nil {
 		return err
 	}

@@ -142,7 +142,7 @@ func (b *Bucket) admit(ctx context.Context, op *kv.BatchOp) (*Bucket, error) {
 	if err := op.ValidateKey(); err != nil {
 		return nil, err
 	}
-	b, err := b.writeTarget(ctx)
+	b, err := b.rowTarget(ctx, *op)
 	if err != nil {
 		return nil, err
 	}

@@ -48,6 +48,7 @@ func (b *Bucket) Check(ctx context.Context, want Wanted) (*Report, error) {
 	} else {
 		settings = &info.Config
 		r.add(b.replicaVersionFindings(info)...)
+		r.add(b.sideUseFindings(info)...)
 		r.add(b.wantedFindings(info, want)...)
 		r.add(b.dataFindings(ctx, info)...)
 		r.add(b.valueSizeFindings(info)...)

@@ -101,6 +101,9 @@ func (b *Bucket) plan(ctx context.Context, want Wanted, mirror *jetstream.Stream
 	if version := b.serverVersion(info); before(version, 10, 0) {
 		return nil, refuse(upgrade, "%s", versionFindings(version)[0].Text)
 	}
+	if err := b.checkNotSide(info); err != nil {
+		return nil, err
+	}
 	p := &plan{isNew: info == nil}
 	switch {
 	case info != nil:

@@ -53,12 +53,17 @@ groups:
       - record: fold:problem
         expr: fold_condition{condition="bucket_full"} == 1
         labels: {problem: FoldBucketFilling}
-      # Conflicts and refused values are the program's business. One failure is no share.
+      # Conflicts, refused values and canceled calls are the program's business. One failure is no share.
       - record: fold:failed_writes
         expr: sum without (table, outcome) (increase(fold_writes_total{outcome=~"not_written|unknown"}[5m]))
       - record: fold:problem
-        expr: fold:failed_writes > 1.5 and fold:failed_writes > 0.1 * sum without (table, outcome) (increase(fold_writes_total[5m]))
+        expr: fold:failed_writes > 1.5 and fold:failed_writes > 0.1 * sum without (table, outcome) (increase(fold_writes_total{outcome!="canceled"}[5m]))
         labels: {problem: FoldWritesFailing}
+      # A node has had no failure for five minutes, or nine in ten of its writes have got an answer in the last two.
+      - record: fold:healthy_writes
+        expr: fold:failed_writes == 0
+          or sum without (table, outcome) (increase(fold_writes_total{outcome=~"stored|not_applied|conflict"}[2m]))
+            > 9 * sum without (table, outcome) (increase(fold_writes_total{outcome=~"not_written|unknown"}[2m]))
       - record: fold:problem
         expr: fold_store_damaged == 1
         labels: {problem: FoldStoreDamaged}
@@ -154,9 +159,11 @@ groups:
           description: It applies updates, but has a backlog.
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldbehind
 
-      # A short burst of failures, as in an election, has left the window after five minutes.
+      # A short burst of failures, as in an election, has left the window after five minutes. Writes that succeed
+      # between two bursts start the six minutes anew.
       - alert: FoldWritesFailing
-        expr: count by (namespace, job, bucket, fold, problem) (fold:problem{problem="FoldWritesFailing"} and fold:problem offset 6m)
+        expr: count by (namespace, job, bucket, fold, problem) (fold:problem{problem="FoldWritesFailing"} and fold:problem offset 6m
+          unless ignoring (problem) last_over_time(fold:healthy_writes[6m]))
         labels: {severity: critical}
         annotations:
           summary: Writes to fold {{ $labels.fold }} fail, on {{ $value }} of its nodes
@@ -365,3 +372,14 @@ groups:
           summary: nova on {{ $labels.instance }} is not ready
           description: NATS is unreachable, or a stream cannot be written. /readyz has the reason.
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#novanotready
+
+      # The first term finds a target that is down, and the second a job whose targets have all left service discovery.
+      - alert: NovaDown
+        expr: (last_over_time(nova_ready[1d]) and on (namespace, job, instance) up == 0)
+          or on (namespace, job) (group by (namespace, job) (last_over_time(nova_ready[1d])) unless on (namespace, job) nova_ready)
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: nova is down on {{ if $labels.instance }}{{ $labels.instance }}{{ else }}all of its instances{{ end }}
+          description: Prometheus cannot scrape it. Unless another nova server runs, no stream can be read or written.
+          runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#novadown

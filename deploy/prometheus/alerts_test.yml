@@ -414,6 +414,45 @@ tests:
               description: NATS is unreachable, or a stream cannot be written. /readyz has the reason.
               runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#novanotready
 
+  # Each job is one situation: one of two servers is killed, the only one leaves service discovery, one restarts, and
+  # a rollout replaces one. The last job is not nova.
+  - interval: 30s
+    input_series:
+      - {series: 'nova_ready{job="killed", instance="a"}', values: 1 1 stale}
+      - {series: 'up{job="killed", instance="a"}', values: 1 1 0x18}
+      - {series: 'nova_ready{job="killed", instance="b"}', values: 1x20}
+      - {series: 'up{job="killed", instance="b"}', values: 1x20}
+      - {series: 'nova_ready{job="gone", instance="a"}', values: 1 1 stale}
+      - {series: 'up{job="gone", instance="a"}', values: 1 1 stale}
+      - {series: 'nova_ready{job="restarted", instance="a"}', values: 1 1 stale _ 1x16}
+      - {series: 'up{job="restarted", instance="a"}', values: 1 1 0 0 1x16}
+      - {series: 'nova_ready{job="replaced", instance="old"}', values: 1 1 stale}
+      - {series: 'up{job="replaced", instance="old"}', values: 1 1 0 stale}
+      - {series: 'nova_ready{job="replaced", instance="new"}', values: _ _ _ _ 1x16}
+      - {series: 'up{job="replaced", instance="new"}', values: _ _ _ _ 1x16}
+      - {series: 'up{job="other", instance="a"}', values: 1 1 0x18}
+    promql_expr_test:
+      - expr: count by (job, instance) (last_over_time(ALERTS{alertstate="firing"}[10m]))
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{job="killed", instance="a"}', value: 1}
+          - {labels: '{job="gone"}', value: 1}
+    alert_rule_test:
+      - {alertname: NovaDown, eval_time: 2m30s}
+      - alertname: NovaDown
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {job: killed, instance: a, severity: critical}
+            exp_annotations:
+              summary: nova is down on a
+              description: Prometheus cannot scrape it. Unless another nova server runs, no stream can be read or written.
+              runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#novadown
+          - exp_labels: {job: gone, severity: critical}
+            exp_annotations:
+              summary: nova is down on all of its instances
+              description: Prometheus cannot scrape it. Unless another nova server runs, no stream can be read or written.
+              runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#novadown
+
   - interval: 1m
     input_series:
       - {series: 'fold_reconcile_failing_keys{instance="a", table="failing"}', values: 3x30}
@@ -528,6 +567,32 @@ tests:
               nodes: a b
               description: Over a tenth of their writes are not stored, or have an unknown outcome. The program's errors name the cause.
               runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldwritesfailing
+
+  # Each bucket is one node. Two bursts are 2, 4 or 6 min apart, beside two writes a minute or none. The callers of
+  # "gave_up" cancel most calls. Only the last two keep failing: one writes every 2 min, and one beside canceled calls.
+  - interval: 30s
+    input_series:
+      - {series: 'fold_writes_total{instance="two", bucket="two", outcome="stored"}', values: 0+1x80}
+      - {series: 'fold_writes_total{instance="two", bucket="two", outcome="unknown"}', values: 0x19 2x3 4x56}
+      - {series: 'fold_writes_total{instance="four", bucket="four", outcome="stored"}', values: 0+1x80}
+      - {series: 'fold_writes_total{instance="four", bucket="four", outcome="unknown"}', values: 0x19 1 2x6 3 4x51}
+      - {series: 'fold_writes_total{instance="six", bucket="six", outcome="stored"}', values: 0+1x80}
+      - {series: 'fold_writes_total{instance="six", bucket="six", outcome="unknown"}', values: 0x19 2x11 4x48}
+      - {series: 'fold_writes_total{instance="idle", bucket="idle", outcome="stored"}', values: 5x80}
+      - {series: 'fold_writes_total{instance="idle", bucket="idle", outcome="unknown"}', values: 0x19 2x11 4x48}
+      - {series: 'fold_writes_total{instance="gave_up", bucket="gave_up", outcome="stored"}', values: 0+1x80}
+      - {series: 'fold_writes_total{instance="gave_up", bucket="gave_up", outcome="canceled"}', values: 0+50x80}
+      - {series: 'fold_writes_total{instance="gave_up", bucket="gave_up", outcome="not_written"}', values: 0x80}
+      - {series: 'fold_writes_total{instance="rare", bucket="rare", outcome="stored"}', values: 5x80}
+      - {series: 'fold_writes_total{instance="rare", bucket="rare", outcome="not_written"}', values: 0x3 1x3 2x3 3x3 4x3 5x3 6x3 7x3 8x3 9x3 10x3 11x3 12x3 13x3 14x3 15x3 16x3 17x3 18x3 19x3}
+      - {series: 'fold_writes_total{instance="mixed", bucket="mixed", outcome="canceled"}', values: 0+50x80}
+      - {series: 'fold_writes_total{instance="mixed", bucket="mixed", outcome="not_written"}', values: 0+1x80}
+    promql_expr_test:
+      - expr: count by (bucket) (last_over_time(ALERTS{alertname="FoldWritesFailing"}[35m]))
+        eval_time: 35m
+        exp_samples:
+          - {labels: '{bucket="rare"}', value: 1}
+          - {labels: '{bucket="mixed"}', value: 1}
 
   # Each call of a slow hook takes a minute.
   - interval: 15s

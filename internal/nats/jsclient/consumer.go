@@ -35,6 +35,7 @@ type ConsumerConfig struct {
 	Name              string        `json:"name"`
 	DeliverPolicy     string        `json:"deliver_policy"`
 	OptStartSeq       uint64        `json:"opt_start_seq,omitempty"`
+	OptStartTime      time.Time     `json:"opt_start_time,omitzero"`
 	AckPolicy         string        `json:"ack_policy"`
 	ReplayPolicy      string        `json:"replay_policy"`
 	FilterSubject     string        `json:"filter_subject,omitempty"`

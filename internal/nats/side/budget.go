@@ -5,6 +5,8 @@ import (
 	"math"
 
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/nats/jsapi"
 )
 
 // Unlimited is the size of a [Room] that nothing limits.
@@ -108,7 +110,7 @@ func (q quota) divide(data *jetstream.StreamInfo, storage jetstream.StorageType)
 	b.share = min(max(free/3, smallStore), b.most)
 	// A large reservation would keep the data bucket from getting three replicas later.
 	tripled := total/3 - forData - forOthers
-	if replicas == 1 && !q.tiered && data.Cluster != nil && data.Cluster.Name != "" && tripled >= leastStore {
+	if replicas == 1 && !q.tiered && jsapi.Clustered(data) && tripled >= leastStore {
 		b.share = min(b.share, tripled)
 	}
 	return b

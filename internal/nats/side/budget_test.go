@@ -18,6 +18,8 @@ func TestBudgetLeavesTheDataItsRoom(t *testing.T) {
 	perStream, clustered := plain(50, 14, 0), stream(1, 10, 0)
 	perStream.Limits.StoreMaxStreamBytes = 10 * mb
 	clustered.Cluster = &jetstream.ClusterInfo{Name: "c"}
+	atLeaf := stream(1, 10, 0)
+	atLeaf.Cluster = &jetstream.ClusterInfo{Name: "eu", Leader: "eu"}
 	for name, c := range map[string]struct {
 		account           jetstream.AccountInfo
 		data, files       *jetstream.StreamInfo
@@ -27,6 +29,7 @@ func TestBudgetLeavesTheDataItsRoom(t *testing.T) {
 		"its own use does not count":  {plain(50, 26, 11), stream(1, 10, 3), stream(1, 12, 8), 12, 36, 40},
 		"three replicas":              {plain(51, 14, 0), stream(3, 10, 0), nil, 2, 3, 7},
 		"three replicas later":        {plain(51, 14, 0), clustered, nil, 3, 37, 41},
+		"a leaf node is no cluster":   {plain(50, 14, 0), atLeaf, nil, 12, 36, 40},
 		"a tier counts one replica":   {tiered, stream(3, 10, 0), nil, 12, 36, 40},
 		"a store in another tier":     {tiered, stream(3, 10, 0), stream(1, 5, 5), 12, 36, 40},
 		"a limit for each stream":     {perStream, stream(1, 10, 0), nil, 10, 10, 40},

@@ -1,6 +1,7 @@
 package side
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,8 @@ import (
 	"strings"
 
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/nats/jsapi"
 )
 
 // Finding is a setting of a side bucket that should change.
@@ -32,8 +35,8 @@ type settings map[string]any
 const storageSetting = "storage"
 
 // findings compares a side bucket with its data bucket. They are in the order in which to mend them.
-func findings(k Kind, side *jetstream.StreamInfo, data *jetstream.StreamConfig) (all []Finding) {
-	c := &side.Config
+func findings(k Kind, side *jetstream.StreamInfo, dataInfo *jetstream.StreamInfo) (all []Finding) {
+	c, data := &side.Config, &dataInfo.Config
 	differs := func(setting string, want any, has, dataHas string, minor bool) {
 		if has != dataHas {
 			text := fmt.Sprintf("stream %s has %s, but %s has %s", c.Name, has, data.Name, dataHas)
@@ -46,7 +49,9 @@ func findings(k Kind, side *jetstream.StreamInfo, data *jetstream.StreamConfig) 
 		}
 	}
 	differs("num_replicas", data.Replicas, replicasText(c.Replicas), replicasText(data.Replicas), false)
-	differs("placement", data.Placement, placementText(c.Placement), placementText(data.Placement), false)
+	if want := placementFor(c.Placement, dataInfo); placementText(want) != placementText(c.Placement) {
+		differs("placement", want, placementText(c.Placement), placementText(data.Placement), false)
+	}
 	if k != Files {
 		all = append(all, sizeFindings(k, side)...)
 	}
@@ -57,6 +62,19 @@ func findings(k Kind, side *jetstream.StreamInfo, data *jetstream.StreamConfig) 
 		differs(storageSetting, data.Storage, storageText(c.Storage), storageText(data.Storage), inFiles)
 	}
 	return all
+}
+
+// placementFor returns the placement that a side bucket should have, given its present one. That is the data bucket's.
+// A side bucket that names the cluster in which the data bucket is, as createBeside has it do, also keeps that name.
+func placementFor(present *jetstream.Placement, data *jetstream.StreamInfo) *jetstream.Placement {
+	want := *cmp.Or(data.Config.Placement, &jetstream.Placement{})
+	namesDataCluster := present != nil && jsapi.Clustered(data) && present.Cluster == data.Cluster.Name
+	if want.Cluster != "" || !namesDataCluster {
+		return data.Config.Placement
+	}
+
+	want.Cluster = present.Cluster
+	return &want
 }
 
 // sizeFindings checks the size limit of a key-value bucket.
@@ -109,7 +127,7 @@ func (s *Set) Check(ctx context.Context, k Kind) ([]Finding, error) {
 			return nil, err
 		}
 	}
-	return append(first, findings(k, found.Info, &data.Config)...), nil
+	return append(first, findings(k, found.Info, data)...), nil
 }
 
 // Maintain mends the findings that an update of the stream can mend, which any number of nodes may do at once. It returns

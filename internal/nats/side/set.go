@@ -127,8 +127,8 @@ func (s *Set) create(ctx context.Context, k Kind, c *jetstream.StreamConfig) (Fo
 }
 
 // createBeside creates a stream in the cluster of the data bucket. Without a placement, a server would choose the
-// connection's cluster. The placement is then reset, which moves nothing, since nodes keep it equal to the data
-// bucket's.
+// connection's cluster. The placement stays: most roles may not update a stream, and a server can take a reset for a
+// move.
 func (s *Set) createBeside(ctx context.Context, c *jetstream.StreamConfig) error {
 	if cluster := s.otherCluster(ctx, c); cluster != "" {
 		placed := *c
@@ -138,8 +138,6 @@ func (s *Set) createBeside(ctx context.Context, c *jetstream.StreamConfig) error
 		}
 
 		if s.api.Request(ctx, "STREAM.CREATE."+c.Name, &placed, nil) == nil {
-			s.await(ctx, c.Name, createWait, replicated)
-			_ = s.update(ctx, c.Name, settings{"placement": c.Placement}) // Maintain does it otherwise
 			return nil
 		}
 	}

@@ -14,6 +14,8 @@ import (
 
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/internal/nats/setup"
+	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/internal/testkit/nodetest"
@@ -57,16 +59,23 @@ func TestSideBucketsAreInTheirBucketsCluster(t *testing.T) {
 
 	nodetest.Open(t, west, t.TempDir(), fold.Join("west-node", nil))
 	var roster *jetstream.StreamInfo
-	testkit.Eventually(t, "a roster without a placement", func() bool {
+	testkit.Eventually(t, "the roster", func() bool {
 		stream, err := js.Stream(ctx, "KV_test-fleet")
 		if err != nil {
 			return false
 		}
 		roster = stream.CachedInfo()
-		return roster.Config.Placement == nil
+		return true
 	})
 	if roster.Cluster.Name != "east" {
 		t.Errorf("the roster is in cluster %s, want east", roster.Cluster.Name)
+	}
+
+	// A reset of the placement would need a right that few roles have, and may move the stream.
+	sides := side.Of(js, "test", natsperm.Request)
+	testkit.Must(t, sides.Maintain(ctx, side.Roster))
+	if p := testkit.Value(sides.Find(ctx, side.Roster)).Info.Config.Placement; p == nil || p.Cluster != "east" {
+		t.Errorf("the roster has the placement %+v, want the cluster east", p)
 	}
 
 	// An earlier release creates a side bucket in the cluster of its connection.

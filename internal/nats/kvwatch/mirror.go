@@ -13,7 +13,6 @@ import (
 	"github.com/typedfold/fold/internal/nats/kvstream"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
-	"github.com/typedfold/fold/runtime/protocol"
 )
 
 // This file judges the gaps of a mirror. Take one that is cut off from a bucket that evicts:
@@ -30,9 +29,6 @@ import (
 // asked about a gap that may come from an outage.
 //
 // A filtered mirror is not compared with its origin, since its missing revisions may belong to other keys.
-
-// inContact is the age up to which a watermark shows that a mirror has had no outage since.
-const inContact = 3 * time.Second
 
 // watermarkOf returns a time before which nothing after the log's head was written, or 0 if that is unknown. An origin
 // sends its mirrors a heartbeat every second.
@@ -91,33 +87,35 @@ func (w *watch) confirmEnd(info *jetstream.StreamInfo, heard int64) {
 // originEvicted reports whether the origin of a mirror may have evicted by size in a gap that the mirror's own state
 // excuses. It belongs to the reader.
 func (w *watch) originEvicted(ctx context.Context, gap eviction.Gap, info *jetstream.StreamInfo) bool {
-	log := w.stream.LogInfo(info)
-	if !log.Mirror || !eviction.Of(log.Retention).BySize() || log.Last <= max(gap.After, w.gaps.originKept) {
+	mirror := w.stream.LogInfo(info)
+	if mirror.Last <= w.gaps.originKept || !gap.MirrorMayHide(mirror) {
 		return false
 	}
-
-	hadNoOutage := log.Lag == 0 && log.ServerTime.Sub(time.Unix(0, gap.WrittenAt)) <= inContact
-	if log.Connected && (hadNoOutage || gap.TooFewToFill(log)) {
-		return false
+	if mirror.Filtered {
+		return !gap.MirrorSuggestsKept(mirror)
 	}
 
-	hasOlderMessage := protocol.ResumeWindowOK(gap.After, log.First) // the best sign without the origin's answer
-	if log.Filtered {
-		return !hasOlderMessage
-	}
 	origin, err := w.src.readOrigin(ctx, info)
 	if err != nil {
-		return !hasOlderMessage
+		return !gap.MirrorSuggestsKept(mirror)
 	}
 
-	gap.Floor.Life = eviction.Unlimited // the mirror's own state has shown that nothing has expired
-	origin.Retention.Floor.Life = eviction.Unlimited
-	kept := !eviction.Of(origin.Retention).BySize() || protocol.ResumeWindowOK(gap.After, origin.First) ||
-		gap.OnlyOverwritten(origin)
+	kept := gap.OriginKept(origin)
 	if kept {
-		w.gaps.originKept = log.Last
+		w.gaps.originKept = mirror.Last
 	}
 	return !kept
+}
+
+// contactProbeEvery is the probe interval that keeps a watermark within eviction.InContact, although a probe can be
+// late and the mirror hears from its origin only once a second.
+const contactProbeEvery = eviction.InContact / 2
+
+// needsRecentContact reports whether the watch would have to ask a mirror's origin about ordinary gaps, unless its
+// watermark is recent. Under a scope, each write of another key leaves a gap.
+func (w *watch) needsRecentContact() bool {
+	asksOrigin := w.info.Mirror && !w.info.Filtered && eviction.Of(w.info.Retention).BySize()
+	return asksOrigin && !w.req.Scope.IsAll() && w.req.OnGap != kv.GapIgnored
 }
 
 // originReads pauses the reads of an origin after one has failed, as all do if the node lacks the permission.

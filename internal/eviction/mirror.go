@@ -1,0 +1,42 @@
+package eviction
+
+import (
+	"time"
+
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
+)
+
+// This file judges a gap that a mirror's own state excuses. A mirror skips what its origin has evicted by size, and can
+// keep older messages meanwhile. So after an outage, only the origin's state shows whether the gap is a loss.
+
+// InContact is the age up to which a watermark shows that a mirror has had no outage since.
+const InContact = 3 * time.Second
+
+// MirrorMayHide reports whether the log is a mirror whose origin may have evicted a message of the gap by size.
+func (g Gap) MirrorMayHide(mirror kv.LogInfo) bool {
+	if !mirror.Mirror || !Of(mirror.Retention).BySize() || mirror.Last <= g.After {
+		return false
+	}
+
+	hadNoOutage := mirror.Lag == 0 && mirror.ServerTime.Sub(time.Unix(0, g.WrittenAt)) <= InContact
+	return !mirror.Connected || (!hadNoOutage && !g.TooFewToFill(mirror))
+}
+
+// OriginKept reports whether a mirror's origin has evicted nothing of the gap by size. It ignores the gap's age, for
+// which the mirror's own state is enough.
+func (g Gap) OriginKept(origin kv.LogInfo) bool {
+	if !Of(origin.Retention).BySize() || protocol.ResumeWindowOK(g.After, origin.First) {
+		return true
+	}
+
+	g.Floor.Life = Unlimited
+	origin.Retention.Floor.Life = Unlimited
+	return g.OnlyOverwritten(origin)
+}
+
+// MirrorSuggestsKept stands in for OriginKept if the origin can't be read, or has keys that the mirror leaves out.
+// The best sign then is that the mirror still has a message from before the gap.
+func (g Gap) MirrorSuggestsKept(mirror kv.LogInfo) bool {
+	return protocol.ResumeWindowOK(g.After, mirror.First)
+}

@@ -14,12 +14,29 @@ import (
 // This file reports a delete that was meant for a row, but has its key without the escapes. Tools such as
 // "nats kv purge" succeed for any key, so nothing else shows that the row is still served.
 
+// maxMissedDeleteChecks bounds the deletes of one batch whose rows are looked up, so that a mass delete of absent rows
+// stays cheap.
+const maxMissedDeleteChecks = 16
+
 // warnOfMissedDeletes logs at most one such delete a minute.
 func (k *tableSink) warnOfMissedDeletes(b *follower.Batch) {
+	checks := 0
+	check := func(at int32) {
+		u := &b.Updates[at]
+		if checks == maxMissedDeleteChecks || !u.Op.Removes() {
+			return
+		}
+		if slices.ContainsFunc(k.tables, func(t *table) bool { return mayLackEscapes(t.Schema, u.Key) }) {
+			checks++
+			k.warnIfMissed(u)
+		}
+	}
+
+	// These come first, since they are more likely to be mistakes.
 	p := parsedOf(b)
 	for _, positions := range [][]int32{p.unparsed, p.unmatched} {
 		for _, at := range positions {
-			k.warnIfMissed(&b.Updates[at])
+			check(at)
 		}
 	}
 
@@ -28,14 +45,38 @@ func (k *tableSink) warnOfMissedDeletes(b *follower.Batch) {
 		events := t.partOf(b).events
 		for i := range events {
 			if events[i].foundNoRow {
-				k.warnIfMissed(&b.Updates[events[i].at])
+				check(events[i].at)
 			}
 		}
 	}
 }
 
+// mayLackEscapes reports whether escaping may turn a key into another key of a table. It does not allocate for tokens
+// of ordinary length.
+func mayLackEscapes(t *schema.Table, key string) bool {
+	var buf [128]byte
+	pattern, isInPrefix := t.Pattern, true
+
+	for token := range strings.SplitSeq(key, ".") {
+		if len(pattern) == 0 { // a value has a dot
+			return true
+		}
+
+		if pattern[0].Var >= 0 {
+			isInPrefix = false
+			if len(keyenc.AppendESC(buf[:0], token)) != len(token) {
+				return true
+			}
+		} else if isInPrefix && token != pattern[0].Literal {
+			return false
+		}
+		pattern = pattern[1:]
+	}
+	return false
+}
+
 func (k *tableSink) warnIfMissed(u *kv.Update) {
-	if !u.Op.Removes() || !k.stats.warnMissedDelete.isDue() {
+	if !k.stats.warnMissedDelete.isDue() {
 		return
 	}
 

@@ -1,6 +1,7 @@
 package nodes
 
 import (
+	"fmt"
 	"testing"
 
 	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
@@ -40,6 +41,28 @@ func TestDeleteUnderAnUnescapedKeyIsReported(t *testing.T) {
 		if got := log.count("row_key=" + rowKey); got != c.want {
 			t.Errorf("deleting %s twice gives %d warnings about %s, want %d", c.deleted, got, rowKey, c.want)
 		}
+	}
+}
+
+func TestMissedDeleteIsFoundAmongDeletesOfAbsentRows(t *testing.T) {
+	var log keptLog
+	bucket := kvtest.NewLog(kvtest.Options{Bucket: "edge"})
+	db := foldtest.Open(t, routesv1fold.Edge, onBucket(bucket), log.option())
+	testkit.Value(db.Tables.Route.Put(t.Context(), &routesv1.Route{Tenant: "user_1", Domain: "shop"}))
+
+	var deletes []kv.BatchOp
+	for i := range 50 {
+		deletes = append(deletes,
+			kv.BatchOp{Kind: kv.BatchDelete, Key: fmt.Sprint("route.acme.host", i)},
+			kv.BatchOp{Kind: kv.BatchDelete, Key: fmt.Sprint("other.acme-corp.host", i)})
+	}
+	deletes = append(deletes, kv.BatchOp{Kind: kv.BatchDelete, Key: "route.user_1.shop"})
+	testkit.Value(bucket.WriteBatch(t.Context(), kv.Batch{Ops: deletes}))
+	testkit.Must(t, db.Sync(t.Context()))
+	testkit.Must(t, db.Close())
+
+	if got := log.count("row_key="); got != 1 {
+		t.Errorf("got %d warnings of a missed delete, want 1", got)
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/internal/fold/bulk"
 	"github.com/typedfold/fold/internal/store/layout"
+	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/sys/shell"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
@@ -159,20 +160,33 @@ func evictedUpTo(ctx context.Context, b kv.Bucket, log kv.LogInfo) (uint64, erro
 		return log.Last + log.Lag, nil
 	}
 
-	origin, err := mirror.Bulk().Origin(ctx)
-	if err != nil {
-		return 0, err
-	}
-	theirs, err := origin.Info(ctx)
-	if err != nil {
-		return 0, err
-	}
+	for began := time.Now(); ; {
+		origin, err := mirror.Bulk().Origin(ctx)
+		if err != nil {
+			return 0, err
+		}
+		theirs, err := origin.Info(ctx)
+		if err != nil {
+			return 0, err
+		}
 
-	if theirs.Mirror && theirs.Lag > 0 { // the site has no access to its origin's API
-		return 0, fmt.Errorf("the row is evicted, and the mirror is %d messages behind its origin", theirs.Lag)
+		// Without access to the origin's API, a mirror stands in for it whenever it has no lag.
+		if !theirs.Mirror || theirs.Lag == 0 {
+			return eviction.UpTo(theirs), nil
+		}
+
+		const text = "the row is evicted, and the mirror is %d messages behind its origin"
+		if time.Since(began) >= mirrorLagWait {
+			return 0, fmt.Errorf(text, theirs.Lag)
+		}
+		if err := backoff.Sleep(ctx, mirrorLagPause+time.Since(began)/8); err != nil {
+			return 0, fmt.Errorf(text+": %w", theirs.Lag, err)
+		}
 	}
-	return eviction.UpTo(theirs), nil
 }
+
+// A write of a kept row waits up to mirrorLagWait for a mirror's lag to end. mirrorLagPause is its first pause.
+const mirrorLagWait, mirrorLagPause = 10 * time.Second, 10 * time.Millisecond
 
 // row returns the kept row of a key that has no message in the bucket, or only that marker. It is nil if there is none.
 func (v *keptView) row(t *table, key string, marker kv.Version) (*keptRow, error) {

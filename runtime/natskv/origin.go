@@ -46,6 +46,17 @@ func (b *Bucket) writeTarget(ctx context.Context) (*Bucket, error) {
 	return b, b.stream.AwaitOrigin(ctx, time.Now().Add(-kvstream.OriginContact))
 }
 
+// hasFilteredOrigin reports whether b copies a filtered mirror, directly or through other mirrors. It knows only the
+// origins that were opened, as they are for a write.
+func (b *Bucket) hasFilteredOrigin() bool {
+	for origin := b.origin.Load(); origin != nil; origin = origin.origin.Load() {
+		if origin.stream.Filtered.Load() {
+			return true
+		}
+	}
+	return false
+}
+
 // probe sends one request to a bucket that is not open yet.
 func (b *Bucket) probe(ctx context.Context) error {
 	if b.opened.Load() {

@@ -123,5 +123,8 @@ func (b *Bucket) Info(ctx context.Context) (kv.LogInfo, error) {
 		return kv.LogInfo{}, fmt.Errorf("log info: %w", jsclient.AsBucketError(b.name, err))
 	}
 	b.watches.Offer(info)
-	return b.stream.LogInfo(info), nil
+
+	log := b.stream.LogInfo(info)
+	log.Filtered = log.Filtered || b.hasFilteredOrigin()
+	return log, nil
 }

@@ -3,7 +3,6 @@ package rowtext
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 )
@@ -18,10 +17,11 @@ const maxNesting = 4
 
 // Elements is the difference between two lists, or two texts of several lines.
 type Elements struct {
-	// Summary counts the elements that stay, and says if their order changes.
+	// Summary counts the elements that stay.
 	Summary string
-	// Lines has the removed elements and then the added ones, each with its sign and its position from 1. If a long
-	// message replaces another, it has the fields that differ instead.
+	// Lines has the removed elements with their old positions, and then the added ones with their new positions, all
+	// counted from 1. An element that moves is in both. If a long message replaces another, the last lines have the
+	// fields that differ instead, at the message's new position.
 	Lines []string
 }
 
@@ -67,101 +67,76 @@ func diffElements(c Change, before, after side) *Elements {
 		return nil
 	}
 
-	// Equal ends are set aside first, so that of several equal elements the right ones count as changed.
-	head := 0
-	for head < min(len(old), len(next)) && old[head] == next[head] {
-		head++
-	}
-	tail := 0
-	for head+tail < min(len(old), len(next)) && old[len(old)-1-tail] == next[len(next)-1-tail] {
-		tail++
-	}
-	old = old[head : len(old)-tail]
-	next = next[head : len(next)-tail]
+	comparesFields := kind == list && strings.Count(c.Field, "[") < maxNesting
+	showsQuotes := kind == list && hasTextAndOtherKinds(slices.Concat(old, next))
 
-	removed, stayBefore := subtract(old, next, head)
-	added, stayAfter := subtract(next, old, head)
-	e := &Elements{Summary: fmt.Sprint(head+len(stayAfter)+tail, " unchanged")}
-	if !slices.Equal(stayBefore, stayAfter) {
-		e.Summary += ", in a new order"
-	}
+	unchanged := len(old)
+	var removed, added, edited []string
+	for _, h := range findHunks(old, next) {
+		unchanged -= h.End - h.Start
 
-	var edited []string
-	if kind == list && strings.Count(c.Field, "[") < maxNesting {
-		edited = diffReplaced(c.Field, before, after, removed, added)
-	}
-	e.Lines = slices.Concat(elementLines("-", removed), elementLines("+", added), edited)
-	return e
-}
-
-// oddElement is an element that only one side has.
-type oddElement struct {
-	text     string
-	at       int // its index
-	follows  int // the number of common elements before it
-	isEdited bool
-}
-
-// subtract returns the elements of from that other lacks, and the remaining ones. offset is the number of elements
-// before from.
-func subtract(from, other []element, offset int) (odd []oddElement, rest []element) {
-	count := make(map[element]int, len(other))
-	for _, e := range other {
-		count[e]++
-	}
-
-	for i, e := range from {
-		if count[e] > 0 {
-			count[e]--
-			rest = append(rest, e)
-		} else {
-			odd = append(odd, oddElement{text: e.text, at: offset + i, follows: offset + len(rest)})
+		var replaced, replacing []int
+		if comparesFields {
+			replaced = longMessages(before, old, h.Start, h.End)
+			replacing = longMessages(after, next, h.ReplStart, h.ReplEnd)
 		}
-	}
-	return odd, rest
-}
-
-// diffReplaced returns the fields that differ where long messages take the place of as many others, and marks those
-// messages as edited.
-func diffReplaced(path string, before, after side, removed, added []oddElement) (lines []string) {
-	replaced := longMessagesByGap(before, removed)
-	replacing := longMessagesByGap(after, added)
-
-	for _, gap := range slices.Sorted(maps.Keys(replaced)) {
-		if len(replaced[gap]) != len(replacing[gap]) {
-			continue
+		if len(replaced) != len(replacing) {
+			replaced = nil
+			replacing = nil
 		}
 
-		for i, old := range replaced[gap] {
-			next := replacing[gap][i]
-			old.isEdited = true
-			next.isEdited = true
-
-			prefix := fmt.Sprintf("%s[%d].", path, next.at+1)
-			for _, c := range diffMembers(nil, prefix, before.kid(old.at), after.kid(next.at)) {
-				lines = append(lines, strings.Split("~ "+c.Text("  "), "\n")...)
+		for i := h.Start; i < h.End; i++ {
+			if _, isEdited := slices.BinarySearch(replaced, i); !isEdited {
+				removed = append(removed, elementLine("-", i, before, old[i], showsQuotes))
 			}
 		}
-	}
-	return lines
-}
-
-// longMessagesByGap groups the long messages among odd by the number of common elements before them.
-func longMessagesByGap(list side, odd []oddElement) map[int][]*oddElement {
-	gaps := map[int][]*oddElement{}
-	for i, e := range odd {
-		if list.kid(e.at).showsMembers() && len(e.text) > 2*shortChange {
-			gaps[e.follows] = append(gaps[e.follows], &odd[i])
+		for i := h.ReplStart; i < h.ReplEnd; i++ {
+			if _, isEdited := slices.BinarySearch(replacing, i); !isEdited {
+				added = append(added, elementLine("+", i, after, next[i], showsQuotes))
+			}
+		}
+		for i, at := range replacing {
+			if old[replaced[i]] == next[at] { // only in a hunk that is not the shortest
+				unchanged++
+				continue
+			}
+			path := fmt.Sprintf("%s[%d].", c.Field, at+1)
+			edited = append(edited, editLines(path, before.kid(replaced[i]), after.kid(at))...)
 		}
 	}
-	return gaps
+	return &Elements{Summary: fmt.Sprint(unchanged, " unchanged"), Lines: slices.Concat(removed, added, edited)}
 }
 
-func elementLines(sign string, odd []oddElement) (lines []string) {
-	for _, e := range odd {
-		if !e.isEdited {
-			lines = append(lines, fmt.Sprintf("%s [%d] %s", sign, e.at+1, e.text))
+// hasTextAndOtherKinds reports whether a string could be mistaken for another value, as "1" for 1 in a ListValue.
+func hasTextAndOtherKinds(all []element) bool {
+	isText := func(e element) bool { return e.kind == quoted }
+	isOther := func(e element) bool { return e.kind != quoted }
+	return slices.ContainsFunc(all, isText) && slices.ContainsFunc(all, isOther)
+}
+
+// longMessages returns the indexes of the long messages among elements[start:end], which are those of list.
+func longMessages(list side, elements []element, start, end int) (indexes []int) {
+	for i := start; i < end; i++ {
+		if list.kid(i).showsMembers() && len(elements[i].text) > 2*shortChange {
+			indexes = append(indexes, i)
 		}
+	}
+	return indexes
+}
+
+// elementLine returns the line for e, which is element i of s.
+func elementLine(sign string, i int, s side, e element, showsQuotes bool) string {
+	if showsQuotes {
+		kid := s.kid(i)
+		e.text = string(appendJSON(nil, kid.hide(kid.n)))
+	}
+	return fmt.Sprintf("%s [%d] %s", sign, i+1, e.text)
+}
+
+// editLines returns the fields that differ between two messages.
+func editLines(path string, before, after side) (lines []string) {
+	for _, c := range diffMembers(nil, path, before, after) {
+		lines = append(lines, strings.Split("~ "+c.Text("  "), "\n")...)
 	}
 	return lines
 }

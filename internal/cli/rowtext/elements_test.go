@@ -1,6 +1,7 @@
 package rowtext
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -11,9 +12,12 @@ func TestDiffShowsElements(t *testing.T) {
 	for _, c := range []struct{ before, after, want string }{
 		{"tags: [a, b]", "tags: [b, c]", "<nil>"},
 		{"tags: [L, a, b]", "tags: [L, c, b, d]", "&{2 unchanged [- [2] a + [2] c + [4] d]}"},
-		{"tags: [L, a, b]", "tags: [L, b, a]", "&{3 unchanged, in a new order []}"},
+		{"tags: [L, a, b]", "tags: [L, b, a]", "&{2 unchanged [- [3] b + [2] b]}"},
+		{"tags: [L, a, b, c]", "tags: [c, L, a, b]", "&{3 unchanged [- [4] c + [1] c]}"},
+		{`node_id: "a\nlogin\nb\nc"`, `node_id: "a\nb\nc\nlogin"`, "&{3 unchanged [- [2] login + [4] login]}"},
+		{`free: [L, 1]`, `free: [L, "1"]`, `&{1 unchanged [- [2] 1 + [2] "1"]}`},
 		{"tags: [a, L, a]", "tags: [a, L]", "&{2 unchanged [- [3] a]}"},
-		{"tags: [a, b, L]", "tags: [L, a]", "&{2 unchanged, in a new order [- [2] b]}"},
+		{"tags: [a, b, L]", "tags: [b, L, a]", "&{2 unchanged [- [1] a + [3] a]}"},
 		{"node_id: L", "node_id: a", "<nil>"},
 		{`node_id: "a\nb\nc"`, `node_id: "a\nb\e\nc\n"`, `&{2 unchanged [- [2] b + [2] "b\x1b" + [4] ""]}`},
 		{"more: [{id: L}, {id: a}]", "more: [{id: L}]", `&{1 unchanged [- [2] {"id":"a"}]}`},
@@ -63,15 +67,54 @@ func TestElementsHideSecrets(t *testing.T) {
 func TestNamesForOtherToolsAreIgnored(t *testing.T) {
 	const row = `{"$table":"T","id":"a","port":80}` + "\n"
 	for text, want := range map[string]string{
-		"x-defaults: &d {port: 80}\nT:\n- {<<: *d, id: a}":      row,
-		`{"$schema": "rows.json", "T": [{"id":"a","port":80}]}`: row,
-		"x-note: text\n---\nT: {id: a, port: 80}\nx-more: [1]":  row,
-		"x-note: text\nTT: {id: a}":                             "",
-		"T: {id: a, x-port: 80}":                                "",
+		"x-defaults: &d {port: 80}\nT:\n- {<<: *d, id: a}":              row,
+		`{"$schema": "rows.json", "T": [{"id":"a","port":80}]}`:         row,
+		"x-note: text\n---\nT: {id: a, port: 80}\nx-more: [1]":          row,
+		`{"$comment": ["a"], "T": [{"id":"a","port":80}]}`:              row,
+		`{"$schema": "row.json", "$table": "T", "id": "a", "port": 80}`: row,
+		"T:\n- {$comment: why, id: a, port: 80}":                        row,
+		`{"$comment": "why"}` + "\n" + row:                              row,
+		"x-note: text\nTT: {id: a}":                                     "",
+		"T: {id: a, x-port: 80}":                                        "",
 	} {
 		got, err := newTables(t).convert(text, JSONLines)
 		if isRefused := want == ""; (err != nil) != isRefused || !isRefused && got != want {
 			t.Errorf("%q gives %q and %v, want %q", text, got, err, want)
 		}
+	}
+}
+
+func TestNotesInARowOfTheDefaultTable(t *testing.T) {
+	for text, want := range map[string]string{
+		`{"$schema": "row.json", "$comment": {"by": "ann"}, "id": "a"}`: `{"$table":"T","id":"a"}` + "\n",
+		`[{"$comment": "no row"}, {"id": "a"}]`:                         `{"$table":"T","id":"a"}` + "\n",
+		`{"$schema": "row.json"}`:                                       "",
+	} {
+		var got strings.Builder
+		p := NewPrinter(&got, JSONLines, nil)
+		r := newTables(t).reader(p.Print)
+		r.Default = "T"
+		r.Read("f.json", strings.NewReader(text))
+
+		if err := errors.Join(r.Err(), p.Close()); err != nil || got.String() != want {
+			t.Errorf("%s gives %q and %v, want %q", text, got.String(), err, want)
+		}
+	}
+}
+
+func TestASecondMergeKeyIsRefused(t *testing.T) {
+	const anchors = "x-a: &defaults {port: 80, up: true}\nx-b: &override {port: 81}\nT:\n- id: a\n"
+	for _, first := range []string{"*defaults", "[]"} {
+		_, err := newTables(t).convert(anchors+"  <<: "+first+"\n  <<: *override\n", JSONLines)
+
+		mistakes, ok := errors.AsType[*Mistakes](err)
+		if !ok || mistakes.List[0].Line != 6 || !strings.Contains(mistakes.List[0].Reason, "[*override, *defaults]") {
+			t.Errorf("after <<: %s, got %v, want a mistake on line 6 with the spelling that works", first, err)
+		}
+	}
+
+	const want = `{"$table":"T","id":"a","up":true,"port":81}` + "\n"
+	if got, err := newTables(t).convert(anchors+"  <<: [*override, *defaults]\n", JSONLines); got != want {
+		t.Errorf("the advised spelling gives %q and %v, want %q", got, err, want)
 	}
 }

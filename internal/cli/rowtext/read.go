@@ -148,29 +148,12 @@ func (r *Reader) document(n node, bad *flaw) {
 	}
 }
 
-// topLevel reads a document that is a mapping. Beside the names of tables, it may have names for other tools. A single
-// row keeps such names, since they can be its fields.
-func (r *Reader) topLevel(n node) {
-	rest := n
-	rest.kids = slices.DeleteFunc(slices.Clone(n.kids), func(kid node) bool {
-		return kid.name == "$schema" || strings.HasPrefix(kid.name, "x-")
-	})
-
-	switch {
-	case len(rest.kids) == len(n.kids):
-		r.item(&n)
-	case len(rest.kids) == 0 && r.Default == "":
-		r.hasMapping = true
-	case r.isGroups(&rest):
-		r.item(&rest)
-	default:
-		r.item(&n)
-	}
-}
-
 // item reads a row, or rows that are listed under the names of their tables.
 func (r *Reader) item(n *node) {
 	r.hasMapping = r.hasMapping || n.kind == mapping
+	if r.hasOnlyNotes(n) {
+		return
+	}
 	if !r.isGroups(n) {
 		r.row(n, r.Default, false)
 		return
@@ -313,7 +296,7 @@ func (r *Reader) convert(n *node, t Table, row *Row) {
 	r.leftOut = t.LeftOut
 	r.refuseRepeats(n)
 	for i := range n.kids {
-		if !r.special(&n.kids[i], row) {
+		if !r.special(&n.kids[i], row) && !r.isNoteOf(t, n.kids[i].name) {
 			fields = append(fields, n.kids[i])
 		}
 	}

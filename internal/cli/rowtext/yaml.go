@@ -184,9 +184,13 @@ func (y *yamlParser) convert(from *yaml.Node, depth int, aliased bool) (node, *f
 	return n, nil
 }
 
+const secondMerge = "<< is given twice, also on line %d; " +
+	"give one list, in which the first mapping wins, as in <<: [*override, *defaults]"
+
 func (y *yamlParser) mapping(from *yaml.Node, depth int, aliased bool) (node, *flaw) {
 	n := node{kind: mapping, line: y.before + int32(from.Line), kids: make([]node, 0, len(from.Content)/2)}
 	var merged []node
+	var mergeLine int32 // of the first <<
 	for i := 0; i < len(from.Content); i += 2 {
 		key := from.Content[i]
 		name, bad := y.convert(key, depth+1, aliased)
@@ -205,9 +209,13 @@ func (y *yamlParser) mapping(from *yaml.Node, depth int, aliased bool) (node, *f
 			return n, bad
 		case key.Tag != "!!merge":
 			n.kids = append(n.kids, value)
+		case mergeLine != 0: // readers of YAML disagree about which one wins
+			return n, &flaw{line: name.line, reason: fmt.Sprintf(secondMerge, mergeLine)}
 		case value.kind == list:
+			mergeLine = name.line
 			merged = append(merged, value.kids...)
 		default:
+			mergeLine = name.line
 			merged = append(merged, value)
 		}
 	}

@@ -26,10 +26,11 @@ func newProxy(
 	dial func(context.Context) (net.Conn, error), maxIdle time.Duration, setHeaders func(*httputil.ProxyRequest),
 ) *proxy {
 	http1 := &http.Transport{
-		DialContext:         func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) },
-		IdleConnTimeout:     maxIdle,
-		MaxIdleConnsPerHost: 1024,
-		DisableCompression:  true,
+		DialContext:           func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) },
+		IdleConnTimeout:       maxIdle,
+		MaxIdleConnsPerHost:   1024,
+		DisableCompression:    true,
+		ExpectContinueTimeout: continueTimeout,
 	}
 
 	http2 := http1.Clone()
@@ -56,6 +57,8 @@ func serverProtocols() *http.Protocols {
 }
 
 func (p *proxy) ServeHTTP(w http.ResponseWriter, req *http.Request) {
+	w, req = relayContinue(w, req)
+
 	// The service may answer while it reads. It may then leave a part unread, so no request can follow that one.
 	control := http.NewResponseController(w)
 	_ = control.EnableFullDuplex()
@@ -72,7 +75,6 @@ func (p *proxy) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 			r.Out.URL.Scheme, r.Out.URL.Host = "http", "agent" // the Host header stays as it was
 			r.Out.URL.RawQuery = r.In.URL.RawQuery             // with the parameters that Go can't parse
 			r.Out.URL.RawPath = sentPath(r.In.URL)
-			r.Out.Header.Del("Expect") // this server sends the 100 Continue
 			p.setHeaders(r)
 			if r.Out.Body != nil {
 				body.ReadCloser = r.Out.Body

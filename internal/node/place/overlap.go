@@ -32,6 +32,10 @@ const (
 // Take returns the place of the newest store in dir. If a process has one open, Take copies that if beside is true, and
 // otherwise returns store.ErrLocked or leaves that to pebblestore.Open.
 func Take(ctx context.Context, dir string, beside bool, o Options) (*Place, error) {
+	if dir != "" && !filepath.IsAbs(dir) {
+		dir = NewDir(o.Store.FS, dir).path // absolute, since the program may change its working directory
+	}
+
 	p := &Place{Path: dir, home: dir, opts: o, kept: map[string]layout.Copy{}}
 	p.offers, p.opened = make(chan *Offer), make(chan struct{})
 	switch {

@@ -65,6 +65,23 @@ type Recovery struct {
 
 var _ store.Store = (*Store)(nil)
 
+// absolute returns a name of path that stays valid if the program changes its working directory.
+func absolute(path string) string {
+	if path == "" || filepath.IsAbs(path) {
+		return path
+	}
+
+	// Without symbolic links, ".." leads where the operating system would go.
+	wd, err := os.Getwd()
+	if err == nil {
+		wd, err = filepath.EvalSymlinks(wd)
+	}
+	if err != nil {
+		return path
+	}
+	return filepath.Join(wd, path)
+}
+
 // Open opens the log file at path, creating it and its directory if needed. If path is a directory,
 // such as an export, the log is ExportName inside it. Symbolic links are followed.
 //
@@ -74,7 +91,12 @@ func Open(path string, o Options) (*Store, error) {
 	if err := o.Validate(); err != nil {
 		return nil, err
 	}
-	o, name := o.withDefaults(), path
+	o = o.withDefaults()
+	if o.FS == (osFS{}) {
+		path = absolute(path)
+	}
+
+	name := path
 	if dir, err := o.FS.IsDir(path); err != nil {
 		return nil, ioError("open", path, err)
 	} else if dir {

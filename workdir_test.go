@@ -1,0 +1,67 @@
+package fold_test
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/typedfold/fold"
+	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
+	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/internal/testkit/nodetest"
+	"github.com/typedfold/fold/runtime/store/logstore"
+	"github.com/typedfold/fold/runtime/store/pebblestore"
+)
+
+func TestARelativeDirectorySurvivesAChangeOfTheWorkingDirectory(t *testing.T) {
+	s := natstest.New(t)
+	for name, opt := range map[string]fold.Option{"alone": nil, "with Overlap": fold.Overlap()} {
+		t.Run(name, func(t *testing.T) {
+			ctx := testkit.Context(t)
+			home := t.TempDir()
+			elsewhere := t.TempDir()
+
+			t.Chdir(home)
+			db := nodetest.Open(t, s, "data", nodetest.Create, opt)
+			t.Chdir(elsewhere)
+			testkit.Value(db.Tables.Site.Put(ctx, nodetest.Shop))
+
+			changes := 0
+			for _, err := range db.Tables.Site.Log(ctx, naturalv1fold.SiteAll(), time.Time{}) {
+				testkit.Must(t, err)
+				changes++
+			}
+			if changes == 0 {
+				t.Error("the journal has no change, want the put")
+			}
+			if got, want := db.Status().Store.Path, filepath.Join(home, "data"); got != want {
+				t.Errorf("the store's path is %q, want %q", got, want)
+			}
+
+			testkit.Must(t, db.Close())
+			if stray := testkit.Value(os.ReadDir(elsewhere)); len(stray) > 0 {
+				t.Errorf("the new working directory has %v, want nothing", stray)
+			}
+		})
+	}
+}
+
+// A fold puts its journal and other files beside the path that its store reports.
+func TestStoresReportAnAbsolutePath(t *testing.T) {
+	home := testkit.Value(filepath.EvalSymlinks(t.TempDir()))
+	t.Chdir(home)
+
+	pebble := testkit.Value(pebblestore.Open("pebble", pebblestore.Options{BallastBytes: -1}))
+	defer pebble.Close()
+	if got, want := pebble.Info().Path, filepath.Join(home, "pebble"); got != want {
+		t.Errorf("pebblestore reports %q, want %q", got, want)
+	}
+
+	log := testkit.Value(logstore.Open("log", logstore.Options{}))
+	defer log.Close()
+	if got, want := log.Info().Path, filepath.Join(home, "log"); got != want {
+		t.Errorf("logstore reports %q, want %q", got, want)
+	}
+}

@@ -22,6 +22,13 @@ var ErrNotWritten = runtime.ErrNotWritten
 //	Gone     bool    // true if the row has been deleted or has expired, and false if it has changed
 type ConflictError = runtime.ConflictError
 
+// RevError reports a write at a revision that is zero or belongs to another row. Nothing was sent.
+//
+//	Table string
+//	Key   K      // of the row to write
+//	At    Rev[K] // the revision that was given
+type RevError[K Key] = runtime.RevError[K]
+
 // ErrStopped matches the error of a call that waits on a DB which has stopped or is closed.
 var ErrStopped = runtime.ErrStopped
 

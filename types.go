@@ -70,6 +70,21 @@ type (
 	// It is a struct with a field for each variable of the key pattern. It can be the key of a map.
 	Key = runtime.Key
 
+	// Row is a row with its metadata, as GetRow returns it. Its generated name is like RouteRow.
+	//
+	//	Key   K
+	//	Value V          // belongs to the caller; nil with KeysOnly
+	//	Rev   Rev[K]     // the revision of Value
+	//	Time  time.Time  // the server's time of that revision
+	//	Stale *Rejection // set if a newer value was rejected
+	Row[K Key, V proto.Message] = runtime.Row[K, V]
+
+	// Prefix selects rows by the first parts of their keys. Its generated name is like RoutePrefix, and functions such
+	// as RouteAll and RouteByTenant return one.
+	//
+	//	String() string // the prefix of the NATS keys
+	Prefix[K Key] = runtime.Prefix[K]
+
 	// Rows yields the rows of a table. Its generated name is like RouteRows. Each row has:
 	//
 	//	Key   K
@@ -110,4 +125,83 @@ type (
 	//	KeyString() string // its NATS key
 	//	String() string    // for logs, such as "route.acme.shop@5"
 	Rev[K Key] = runtime.Rev[K]
+)
+
+// The other types that code for any table names.
+type (
+	// Table reads the rows of one table. A generated table embeds it, so pass db.Tables.Route.Table to a function that
+	// takes any table.
+	//
+	//	Get(ctx context.Context, k K) (V, bool, error)
+	//	GetRow(ctx context.Context, k K) (Row[K, V], bool, error)
+	//	List(ctx context.Context, p Prefix[K], opts ...ReadOption) iter.Seq2[Row[K, V], error]
+	//
+	// For the rest, see [runtime.Table].
+	Table[K Key, V proto.Message] = runtime.Table[K, V]
+
+	// UnorderedTable takes the place of [Table] if the key's encoding does not preserve order. It has no Range, Ceil or
+	// Floor.
+	//
+	//	Get(ctx context.Context, k K) (V, bool, error)
+	//
+	// For the rest, see [runtime.UnorderedTable].
+	UnorderedTable[K Key, V proto.Message] = runtime.UnorderedTable[K, V]
+
+	// Writer writes the rows of one table. A generated table embeds it, so pass db.Tables.Route.Writer to a function
+	// that takes any table.
+	//
+	//	Put(ctx context.Context, v V) (Rev[K], error)
+	//	Mutate(ctx context.Context, k K, f func(V, bool) (V, error)) (Rev[K], error)
+	//	Delete(ctx context.Context, k K, opts ...DeleteOption) error
+	//
+	// For the rest, see [runtime.Writer].
+	Writer[K Key, V proto.Message] = runtime.Writer[K, V]
+
+	// KeyedWriter takes the place of [Writer] if the key has a variable that is not a field of the message.
+	//
+	//	PutAt(ctx context.Context, k K, v V) (Rev[K], error)
+	//
+	// For the rest, see [runtime.KeyedWriter].
+	KeyedWriter[K Key, V proto.Message] = runtime.KeyedWriter[K, V]
+
+	// Change is one change of a row, as a table's Log yields it.
+	//
+	//	Key      K
+	//	Op       Op
+	//	Rejected bool      // true for a put that the table rejected
+	//	Old      V         // the row before, or nil
+	//	New      V         // the row after, or nil
+	//	Revision Seq
+	//	Time     time.Time
+	//	Author   string    // the label that the writer gave, or ""
+	Change[K Key, V proto.Message] = runtime.Change[K, V]
+
+	// Reverted is the result of a table's Revert.
+	//
+	//	Restored []K // the rows that got their earlier value
+	//	Deleted  []K // the rows that did not exist at that time
+	//	Later    []K // the rows that were left alone because of a later write
+	//	Lost     []K // the rows that were left alone because their earlier value is gone or rejected
+	//	Unsure   []K // the rows of Restored and Deleted for which the node may have skipped a write
+	//	First    Seq // the revision of the first write, or 0
+	//	Last     Seq // the revision of the last write, or 0
+	Reverted[K Key] = runtime.Reverted[K]
+
+	// Op is what a change did to its row: [OpPut], [OpDelete], [OpPurge] or [OpAgedOut].
+	//
+	//	Removes() bool // true for OpDelete and OpPurge
+	//	String() string
+	Op = runtime.Op
+
+	// Reason is the cause of an [Event], such as a repair.
+	//
+	//	String() string
+	Reason = runtime.Reason
+
+	// RejectCode is the kind of fault in a [Rejection].
+	//
+	//	String() string // such as "VALUE_DECODE"
+	//	MarshalText() ([]byte, error)
+	//	UnmarshalText(text []byte) error
+	RejectCode = runtime.RejectCode
 )

@@ -143,6 +143,8 @@ func TestAdminStatuses(t *testing.T) {
 		fold.ErrOutcomeUnknown:                     504,
 		fold.ErrNotWritten:                         503,
 		&fold.Rejection{}:                          400,
+		&fold.RevError[adminv1fold.AppKey]{}:       400,
+		&fold.RevError[adminv1fold.TenantKey]{}:    400,
 		&fold.NotUniqueError{}:                     500,
 	} {
 		if got := statusOf(err); got != want {

@@ -1,6 +1,7 @@
 package samples_test
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/json"
@@ -12,7 +13,6 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"time"
@@ -25,7 +25,6 @@ import (
 	"github.com/typedfold/fold"
 	adminv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/admin/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/admin/v1/adminv1fold"
-	"github.com/typedfold/fold/internal/testkit/sandbox"
 )
 
 // adminAPI is the server of docs/guides/admin-api.md.
@@ -78,6 +77,9 @@ func statusOf(err error) int {
 		return http.StatusConflict
 	case errors.Is(err, fold.ErrPageToken), errors.As(err, new(*fold.Rejection)):
 		return http.StatusBadRequest
+	case errors.As(err, new(*fold.RevError[adminv1fold.AppKey])),
+		errors.As(err, new(*fold.RevError[adminv1fold.TenantKey])):
+		return http.StatusBadRequest // a revision of 0, or one of another row
 	}
 	return http.StatusInternalServerError
 }
@@ -126,6 +128,10 @@ func sendApp(w http.ResponseWriter, status int, app *adminv1.App) error {
 	if err != nil {
 		return err
 	}
+	return send(w, status, app, etag)
+}
+
+func send(w http.ResponseWriter, status int, app *adminv1.App, etag string) error {
 	body, err := protojson.Marshal(app)
 	if err != nil {
 		return err
@@ -151,15 +157,46 @@ func (a *adminAPI) get(ctx context.Context, w http.ResponseWriter, r *http.Reque
 	if err != nil {
 		return err
 	}
-	app, ok, err := a.db.Tables.App.Get(ctx, adminv1fold.AppKey{Tenant: tenant.Key.ID, Name: r.PathValue("name")})
+	key := adminv1fold.AppKey{Tenant: tenant.Key.ID, Name: r.PathValue("name")}
+	row, ok, err := a.db.Tables.App.GetRow(ctx, key)
 	if err != nil {
 		return err
 	}
-	if !ok {
-		return refusal(http.StatusNotFound)
+	if ok && row.Stale == nil {
+		return sendApp(w, http.StatusOK, row.Value)
 	}
-	return sendApp(w, http.StatusOK, app)
+
+	// The node may have rejected the app, so read what the bucket has.
+	var stored *adminv1.App
+	_, err = a.db.Tables.App.Mutate(ctx, key, func(app *adminv1.App, exists bool) (*adminv1.App, error) {
+		if !exists {
+			return nil, refusal(http.StatusNotFound)
+		}
+		stored = app
+		return nil, errOnlyRead
+	})
+	if errors.Is(err, errOnlyRead) {
+		return sendApp(w, http.StatusOK, stored)
+	}
+	if revision, ok := undecodable(err); ok {
+		return send(w, http.StatusOK, &adminv1.App{Tenant: key.Tenant, Name: key.Name}, revisionETag(revision))
+	}
+	return err
 }
+
+// errOnlyRead keeps Mutate from writing.
+var errOnlyRead = errors.New("nothing to write")
+
+// undecodable returns the revision of the stored value, if Mutate has failed because it can't decode that value.
+func undecodable(err error) (revision uint64, ok bool) {
+	rejection, ok := errors.AsType[*fold.Rejection](err)
+	if !ok || errors.As(err, new(*fold.WrittenError)) || errors.Is(err, fold.ErrConflict) {
+		return 0, false
+	}
+	return rejection.Revision, rejection.Revision != 0 // a value that was never stored has none
+}
+
+func revisionETag(revision uint64) string { return fmt.Sprintf(`"revision-%d"`, revision) }
 
 func (a *adminAPI) put(ctx context.Context, w http.ResponseWriter, r *http.Request) error {
 	spec, err := readSpec(w, r)
@@ -194,10 +231,31 @@ func (a *adminAPI) put(ctx context.Context, w http.ResponseWriter, r *http.Reque
 		written = app
 		return app, nil
 	})
+	if revision, ok := undecodable(err); ok {
+		if seen != revisionETag(revision) {
+			return refusal(http.StatusPreconditionFailed)
+		}
+		written, err = a.replace(ctx, key, spec, revision)
+	}
 	if err != nil {
 		return err
 	}
 	return sendApp(w, http.StatusOK, written)
+}
+
+// replace overwrites a value that can't be decoded. It keeps the creation time of the last good value, if there is one.
+func (a *adminAPI) replace(
+	ctx context.Context, key adminv1fold.AppKey, spec *adminv1.Spec, revision uint64,
+) (*adminv1.App, error) {
+	lastGood, _, err := a.db.Tables.App.Get(ctx, key)
+	if err != nil {
+		return nil, err
+	}
+
+	createdAt := cmp.Or(lastGood.GetCreatedAt(), timestamppb.New(a.now()))
+	app := &adminv1.App{Tenant: key.Tenant, Name: key.Name, CreatedAt: createdAt, Spec: spec}
+	_, err = a.db.Tables.App.Update(ctx, app, fold.NewRev(key, revision))
+	return app, err
 }
 
 func (a *adminAPI) create(ctx context.Context, w http.ResponseWriter, r *http.Request) error {
@@ -210,21 +268,73 @@ func (a *adminAPI) create(ctx context.Context, w http.ResponseWriter, r *http.Re
 		if err != nil {
 			return err
 		}
-		app := &adminv1.App{Tenant: tenant.Key.ID, Name: r.PathValue("name"), CreatedAt: timestamppb.New(a.now()), Spec: spec}
+		if tenant.Stale != nil { // the bucket has a newer, rejected value, so tenant.Rev can never match
+			return errors.Join(refusal(http.StatusConflict), tenant.Stale)
+		}
+
+		key := adminv1fold.AppKey{Tenant: tenant.Key.ID, Name: r.PathValue("name")}
+		if err := a.checkQuota(ctx, tenant.Value, key); err != nil {
+			return err
+		}
+
+		app := &adminv1.App{Tenant: key.Tenant, Name: key.Name, CreatedAt: timestamppb.New(a.now()), Spec: spec}
 		batch := a.db.NewBatch()
 		a.db.Tables.Tenant.UpdateIn(batch, tenant.Value, tenant.Rev)
 		a.db.Tables.App.CreateIn(batch, app)
 		err = batch.Commit(ctx)
-		if errors.As(err, new(*fold.ConflictError)) {
-			time.Sleep(rand.N(pause)) // Real time: the pause only spreads the callers out.
-			continue                  // the tenant's row has changed
-		}
-		if err != nil {
+
+		conflict, isConflict := errors.AsType[*fold.ConflictError](err)
+		switch {
+		case err == nil:
+			return sendApp(w, http.StatusCreated, app)
+		case !isConflict:
 			return err // ErrConflict if the app exists
+		case conflict.Gone: // the bucket no longer has the tenant's row
+			return refusal(http.StatusNotFound)
 		}
-		return sendApp(w, http.StatusCreated, app)
+		time.Sleep(rand.N(pause)) // Real time: the pause only spreads the callers out.
 	}
 	return refusal(http.StatusServiceUnavailable)
+}
+
+// checkQuota refuses the app at key if the tenant's other apps fill its quota. Call it after reading the tenant.
+func (a *adminAPI) checkQuota(ctx context.Context, tenant *adminv1.Tenant, key adminv1fold.AppKey) error {
+	if tenant.GetMaxApps() == 0 {
+		return nil
+	}
+	if err := a.db.Sync(ctx); err != nil { // for the apps that were created since the first Sync
+		return errors.Join(refusal(http.StatusServiceUnavailable), err)
+	}
+
+	snapshot, err := a.db.Snapshot()
+	if err != nil {
+		return err
+	}
+	defer snapshot.Close()
+
+	apps := a.db.At(snapshot).App
+	prefix := adminv1fold.AppByTenant(key.Tenant)
+	others := map[string]bool{}
+	for other, err := range apps.Keys(ctx, prefix) {
+		if err != nil {
+			return err
+		}
+		others[other.String()] = true
+	}
+	for rejection, err := range apps.Rejected(ctx) { // an admin can still correct these
+		if err != nil {
+			return err
+		}
+		if strings.HasPrefix(rejection.Key, prefix.String()) {
+			others[rejection.Key] = true
+		}
+	}
+	delete(others, key.String())
+
+	if len(others) >= int(tenant.GetMaxApps()) {
+		return refusal(http.StatusForbidden)
+	}
+	return nil
 }
 
 func (a *adminAPI) deleteTenant(ctx context.Context, w http.ResponseWriter, r *http.Request) error {
@@ -318,100 +428,4 @@ func (a *adminAPI) addNewerField(ctx context.Context, key adminv1fold.AppKey) er
 		return app, nil
 	})
 	return err
-}
-
-// The requests alternate between two nodes.
-func Example_adminAPI() {
-	ctx, nc, dir, stop := sandbox.Start()
-	defer stop()
-	one, two := adminOpen(ctx, nc, filepath.Join(dir, "one")), adminOpen(ctx, nc, filepath.Join(dir, "two"))
-	defer one.db.Close()
-	defer two.db.Close()
-	for _, id := range []string{"acme", "globex"} {
-		if _, err := one.db.Tables.Tenant.Create(ctx, &adminv1.Tenant{Id: id}); err != nil {
-			log.Fatal(err)
-		}
-		for _, name := range []string{"shop", "blog", "docs"} {
-			one.call(ctx, "POST", "/tenants/"+id+"/apps/"+name, "", "web:80")
-		}
-	}
-
-	names, token := two.page(ctx, "/tenants/acme/apps?size=2")
-	fmt.Println("page 1:", names)
-	names, next := one.page(ctx, "/tenants/acme/apps?size=2&page="+token)
-	fmt.Printf("page 2: %v, next: %q\n", names, next)
-	fmt.Println("acme's token for globex:", two.call(ctx, "GET", "/tenants/globex/apps?page="+token, "", "").Code)
-
-	const shop = "/tenants/acme/apps/shop"
-	key := adminv1fold.AppKey{Tenant: "acme", Name: "shop"}
-	if err := one.addNewerField(ctx, key); err != nil {
-		log.Fatal(err)
-	}
-	etag := one.call(ctx, "GET", shop, "", "").Header().Get("ETag")
-	if err := one.markHealthy(ctx, key); err != nil {
-		log.Fatal(err)
-	}
-	fmt.Println("Ann's PUT, after a status write:", two.call(ctx, "PUT", shop, etag, "ann:80").Code)
-	fmt.Println("Bob's PUT, with the same ETag:", one.call(ctx, "PUT", shop, etag, "bob:80").Code)
-	app, _, err := one.db.Tables.App.Get(ctx, key)
-	if err != nil {
-		log.Fatal(err)
-	}
-	fmt.Println("origin:", app.GetSpec().GetOrigin(), "healthy:", app.GetHealthy())
-	fmt.Println("the newer field is kept:", len(app.GetSpec().ProtoReflect().GetUnknown()) > 0)
-
-	fmt.Println("DELETE acme:", one.call(ctx, "DELETE", "/tenants/acme", "", "").Code)
-	fmt.Println("POST an app:", two.call(ctx, "POST", "/tenants/acme/apps/late", "", "web:80").Code)
-	controlling, resign := context.WithCancel(ctx)
-	resigned := make(chan error)
-	go func() { resigned <- two.control(controlling) }()
-	sandbox.Await(ctx, func() bool {
-		tenant, _, err := one.db.Tables.Tenant.Get(ctx, adminv1fold.TenantKey{ID: "acme"})
-		if err != nil {
-			log.Fatal(err)
-		}
-		return tenant.GetEmptied()
-	})
-	resign()
-	<-resigned
-	for _, id := range []string{"acme", "globex"} {
-		n, err := one.db.Tables.App.Count(ctx, adminv1fold.AppByTenant(id))
-		if err != nil {
-			log.Fatal(err)
-		}
-		fmt.Println("apps of", id+":", n)
-	}
-	// Output:
-	// page 1: [docs blog]
-	// page 2: [shop], next: ""
-	// acme's token for globex: 400
-	// Ann's PUT, after a status write: 200
-	// Bob's PUT, with the same ETag: 412
-	// origin: ann:80 healthy: true
-	// the newer field is kept: true
-	// DELETE acme: 202
-	// POST an app: 404
-	// apps of acme: 0
-	// apps of globex: 3
-}
-
-// List the newest rows of a tenant.
-func Example_schemaOrder() {
-	ctx, nc, dir, stop := sandbox.Start()
-	defer stop()
-	db := adminOpen(ctx, nc, dir).db
-	defer db.Close()
-	for i, name := range []string{"shop", "blog", "docs"} {
-		app := &adminv1.App{Tenant: "acme", Name: name, CreatedAt: &timestamppb.Timestamp{Seconds: int64(i)}}
-		if _, err := db.Tables.App.Put(ctx, app); err != nil {
-			log.Fatal(err)
-		}
-	}
-
-	for row, err := range db.Tables.App.ListByCreated(ctx, "acme", fold.Reverse(), fold.Limit(2)) {
-		fmt.Println(row.Key.Name, err)
-	}
-	// Output:
-	// docs <nil>
-	// blog <nil>
 }

@@ -12,10 +12,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit/sandbox"
 )
 
-var _ routesv1fold.RouteHooks = (*router)(nil)
-
 type router struct {
-	routesv1fold.UnimplementedRouteHooks
 	origins sync.Map
 }
 

@@ -11,7 +11,7 @@ import (
 
 // types writes the table's types.
 func (e *emitter) types(g *jen.Group) {
-	key, hooks := e.name("*Key"), e.name("*Hooks")
+	key := e.name("*Key")
 	where := fmt.Sprintf("bucket %q", e.Bucket)
 	open := "the schema of " + where + " to fold.Open"
 	if e.From != "" {
@@ -48,19 +48,18 @@ func (e *emitter) types(g *jen.Group) {
 	e.describe(g, "*Option configures the table for a program that uses package runtime directly.")
 	g.Add(e.id("*Option")).Op("=").Add(fold("TableOption"))
 
-	comment(g, fmt.Sprintf("%s is for %s; see also fold.Follow. Embed %s, or use %s.",
-		hooks, e.name("With*Hooks"), e.name("Unimplemented*Hooks"), e.name("*HookFuncs")))
+	e.describe(g, "*Hooks is for With*Hooks; see also fold.Follow. Implement both methods, or use *HookFuncs.")
 	ctx := jen.Qual("context", "Context")
-	g.Id(hooks).Interface(
+	g.Add(e.id("*Hooks")).Interface(
 		e.id("Load*").Params(ctx, e.id("*Rows")).Error().
 			Comment("// the rows on disk, before the first apply; it can't reject one"),
 		e.id("Apply*").Params(ctx, jen.Index().Add(e.id("*Event"))).Error().
 			Comment("// the changes, in revision order, before they are committed"),
-		e.id("mustEmbedUnimplemented*Hooks").Params(),
 	)
 	e.describe(g, "*HookFuncs implements *Hooks with two functions. Either may be nil.")
 	g.Add(e.id("*HookFuncs")).Add(e.keyedValue("Hooks"))
-	e.describe(g, "Unimplemented*Hooks implements *Hooks with methods that do nothing.")
+	e.describe(g, "Unimplemented*Hooks implements *Hooks with methods that do nothing. Avoid embedding it:",
+		"it hides a missing or misspelt method from the compiler. Without Load*, a restart skips the stored rows.")
 	g.Add(e.id("Unimplemented*Hooks")).Struct()
 }
 
@@ -149,14 +148,11 @@ func (e *emitter) hooks() {
 	)
 
 	ctx := jen.Qual("context", "Context")
-	none, funcs := e.id("Unimplemented*Hooks"), e.id("*HookFuncs")
+	none := e.id("Unimplemented*Hooks")
 	e.doc("Load* does nothing.")
 	e.Func().Params(none).Add(e.id("Load*")).Params(ctx, e.id("*Rows")).Error().Add(oneLine(jen.Return(jen.Nil())))
 	e.doc("Apply* does nothing.")
 	e.Func().Params(none).Add(e.id("Apply*")).Params(ctx, jen.Index().Add(e.id("*Event"))).Error().Add(oneLine(jen.Return(jen.Nil())))
-	e.Line()
-	e.Func().Params(none).Add(e.id("mustEmbedUnimplemented*Hooks")).Params().Block()
-	e.Func().Params(funcs).Add(e.id("mustEmbedUnimplemented*Hooks")).Params().Block()
 	e.hookFunc("Load", "rows", e.id("*Rows"))
 	e.hookFunc("Apply", "events", jen.Index().Add(e.id("*Event")))
 }

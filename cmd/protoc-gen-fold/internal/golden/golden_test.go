@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"iter"
+	"reflect"
 	"testing"
 
 	"google.golang.org/protobuf/proto"
@@ -223,6 +224,17 @@ type hooks struct {
 func (h *hooks) ApplyHost(_ context.Context, events []basicv1fold.HostEvent) error {
 	h.applied += len(events)
 	return nil
+}
+
+// The compiler finds a missing or misspelt method only if a type needs nothing but its two hooks.
+func TestHooksNeedNoEmbedding(t *testing.T) {
+	type both interface {
+		LoadHost(context.Context, basicv1fold.HostRows) error
+		ApplyHost(context.Context, []basicv1fold.HostEvent) error
+	}
+	if hooks := reflect.TypeFor[basicv1fold.HostHooks](); !reflect.TypeFor[both]().Implements(hooks) {
+		t.Errorf("HostHooks has %d methods, want only LoadHost and ApplyHost", hooks.NumMethod())
+	}
 }
 
 func TestHooks(t *testing.T) {

@@ -41,15 +41,15 @@ type (
 	FlagPrefix = runtime.Prefix[FlagKey]
 	// FlagOption configures the table for a program that uses package runtime directly.
 	FlagOption = runtime.TableOption
-	// FlagHooks is for WithFlagHooks; see also fold.Follow. Embed UnimplementedFlagHooks, or use FlagHookFuncs.
+	// FlagHooks is for WithFlagHooks; see also fold.Follow. Implement both methods, or use FlagHookFuncs.
 	FlagHooks interface {
 		LoadFlag(context.Context, FlagRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyFlag(context.Context, []FlagEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedFlagHooks()
 	}
 	// FlagHookFuncs implements FlagHooks with two functions. Either may be nil.
 	FlagHookFuncs runtime.Hooks[FlagKey, *flagsv1.Flag]
-	// UnimplementedFlagHooks implements FlagHooks with methods that do nothing.
+	// UnimplementedFlagHooks implements FlagHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadFlag, a restart skips the stored rows.
 	UnimplementedFlagHooks struct{}
 )
 
@@ -203,9 +203,6 @@ func (UnimplementedFlagHooks) LoadFlag(context.Context, FlagRows) error { return
 
 // ApplyFlag does nothing.
 func (UnimplementedFlagHooks) ApplyFlag(context.Context, []FlagEvent) error { return nil }
-
-func (UnimplementedFlagHooks) mustEmbedUnimplementedFlagHooks() {}
-func (FlagHookFuncs) mustEmbedUnimplementedFlagHooks()          {}
 
 // LoadFlag calls h.Load, unless that is nil.
 func (h FlagHookFuncs) LoadFlag(ctx context.Context, rows FlagRows) error {

@@ -41,15 +41,15 @@ type (
 	OriginPrefix = runtime.Prefix[OriginKey]
 	// OriginOption configures the table for a program that uses package runtime directly.
 	OriginOption = runtime.TableOption
-	// OriginHooks is for WithOriginHooks; see also fold.Follow. Embed UnimplementedOriginHooks, or use OriginHookFuncs.
+	// OriginHooks is for WithOriginHooks; see also fold.Follow. Implement both methods, or use OriginHookFuncs.
 	OriginHooks interface {
 		LoadOrigin(context.Context, OriginRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyOrigin(context.Context, []OriginEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedOriginHooks()
 	}
 	// OriginHookFuncs implements OriginHooks with two functions. Either may be nil.
 	OriginHookFuncs runtime.Hooks[OriginKey, *ringv1.Origin]
-	// UnimplementedOriginHooks implements OriginHooks with methods that do nothing.
+	// UnimplementedOriginHooks implements OriginHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadOrigin, a restart skips the stored rows.
 	UnimplementedOriginHooks struct{}
 )
 
@@ -201,9 +201,6 @@ func (UnimplementedOriginHooks) LoadOrigin(context.Context, OriginRows) error { 
 
 // ApplyOrigin does nothing.
 func (UnimplementedOriginHooks) ApplyOrigin(context.Context, []OriginEvent) error { return nil }
-
-func (UnimplementedOriginHooks) mustEmbedUnimplementedOriginHooks() {}
-func (OriginHookFuncs) mustEmbedUnimplementedOriginHooks()          {}
 
 // LoadOrigin calls h.Load, unless that is nil.
 func (h OriginHookFuncs) LoadOrigin(ctx context.Context, rows OriginRows) error {

@@ -47,15 +47,15 @@ type (
 	AccountPrefix = runtime.Prefix[AccountKey]
 	// AccountOption configures the table for a program that uses package runtime directly.
 	AccountOption = runtime.TableOption
-	// AccountHooks is for WithAccountHooks; see also fold.Follow. Embed UnimplementedAccountHooks, or use AccountHookFuncs.
+	// AccountHooks is for WithAccountHooks; see also fold.Follow. Implement both methods, or use AccountHookFuncs.
 	AccountHooks interface {
 		LoadAccount(context.Context, AccountRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyAccount(context.Context, []AccountEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedAccountHooks()
 	}
 	// AccountHookFuncs implements AccountHooks with two functions. Either may be nil.
 	AccountHookFuncs runtime.Hooks[AccountKey, *ledgerv1.Account]
-	// UnimplementedAccountHooks implements AccountHooks with methods that do nothing.
+	// UnimplementedAccountHooks implements AccountHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadAccount, a restart skips the stored rows.
 	UnimplementedAccountHooks struct{}
 	// ReceiptKey is the key "receipt.{id}" in the projection of stream "ledger".
 	ReceiptKey struct{ ID string }
@@ -80,15 +80,15 @@ type (
 	ReceiptPrefix = runtime.Prefix[ReceiptKey]
 	// ReceiptOption configures the table for a program that uses package runtime directly.
 	ReceiptOption = runtime.TableOption
-	// ReceiptHooks is for WithReceiptHooks; see also fold.Follow. Embed UnimplementedReceiptHooks, or use ReceiptHookFuncs.
+	// ReceiptHooks is for WithReceiptHooks; see also fold.Follow. Implement both methods, or use ReceiptHookFuncs.
 	ReceiptHooks interface {
 		LoadReceipt(context.Context, ReceiptRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyReceipt(context.Context, []ReceiptEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedReceiptHooks()
 	}
 	// ReceiptHookFuncs implements ReceiptHooks with two functions. Either may be nil.
 	ReceiptHookFuncs runtime.Hooks[ReceiptKey, *ledgerv1.Receipt]
-	// UnimplementedReceiptHooks implements ReceiptHooks with methods that do nothing.
+	// UnimplementedReceiptHooks implements ReceiptHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadReceipt, a restart skips the stored rows.
 	UnimplementedReceiptHooks struct{}
 	// LedgerStream appends and reads the records of stream "ledger".
 	LedgerStream = foldstream.Stream[*ledgerv1.Entry]
@@ -206,9 +206,6 @@ func (UnimplementedAccountHooks) LoadAccount(context.Context, AccountRows) error
 // ApplyAccount does nothing.
 func (UnimplementedAccountHooks) ApplyAccount(context.Context, []AccountEvent) error { return nil }
 
-func (UnimplementedAccountHooks) mustEmbedUnimplementedAccountHooks() {}
-func (AccountHookFuncs) mustEmbedUnimplementedAccountHooks()          {}
-
 // LoadAccount calls h.Load, unless that is nil.
 func (h AccountHookFuncs) LoadAccount(ctx context.Context, rows AccountRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -307,9 +304,6 @@ func (UnimplementedReceiptHooks) LoadReceipt(context.Context, ReceiptRows) error
 
 // ApplyReceipt does nothing.
 func (UnimplementedReceiptHooks) ApplyReceipt(context.Context, []ReceiptEvent) error { return nil }
-
-func (UnimplementedReceiptHooks) mustEmbedUnimplementedReceiptHooks() {}
-func (ReceiptHookFuncs) mustEmbedUnimplementedReceiptHooks()          {}
 
 // LoadReceipt calls h.Load, unless that is nil.
 func (h ReceiptHookFuncs) LoadReceipt(ctx context.Context, rows ReceiptRows) error {

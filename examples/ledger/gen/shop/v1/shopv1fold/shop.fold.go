@@ -47,15 +47,15 @@ type (
 	MailPrefix = runtime.Prefix[MailKey]
 	// MailOption configures the table for a program that uses package runtime directly.
 	MailOption = runtime.TableOption
-	// MailHooks is for WithMailHooks; see also fold.Follow. Embed UnimplementedMailHooks, or use MailHookFuncs.
+	// MailHooks is for WithMailHooks; see also fold.Follow. Implement both methods, or use MailHookFuncs.
 	MailHooks interface {
 		LoadMail(context.Context, MailRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyMail(context.Context, []MailEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedMailHooks()
 	}
 	// MailHookFuncs implements MailHooks with two functions. Either may be nil.
 	MailHookFuncs runtime.Hooks[MailKey, *shopv1.Mail]
-	// UnimplementedMailHooks implements MailHooks with methods that do nothing.
+	// UnimplementedMailHooks implements MailHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadMail, a restart skips the stored rows.
 	UnimplementedMailHooks struct{}
 	// RequestKey is the key "request.{id}" in the projection of stream "shop".
 	RequestKey struct{ ID string }
@@ -80,15 +80,15 @@ type (
 	RequestPrefix = runtime.Prefix[RequestKey]
 	// RequestOption configures the table for a program that uses package runtime directly.
 	RequestOption = runtime.TableOption
-	// RequestHooks is for WithRequestHooks; see also fold.Follow. Embed UnimplementedRequestHooks, or use RequestHookFuncs.
+	// RequestHooks is for WithRequestHooks; see also fold.Follow. Implement both methods, or use RequestHookFuncs.
 	RequestHooks interface {
 		LoadRequest(context.Context, RequestRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyRequest(context.Context, []RequestEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedRequestHooks()
 	}
 	// RequestHookFuncs implements RequestHooks with two functions. Either may be nil.
 	RequestHookFuncs runtime.Hooks[RequestKey, *shopv1.Request]
-	// UnimplementedRequestHooks implements RequestHooks with methods that do nothing.
+	// UnimplementedRequestHooks implements RequestHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadRequest, a restart skips the stored rows.
 	UnimplementedRequestHooks struct{}
 	// ShopStream appends and reads the records of stream "shop".
 	ShopStream = foldstream.Stream[*shopv1.Event]
@@ -206,9 +206,6 @@ func (UnimplementedMailHooks) LoadMail(context.Context, MailRows) error { return
 // ApplyMail does nothing.
 func (UnimplementedMailHooks) ApplyMail(context.Context, []MailEvent) error { return nil }
 
-func (UnimplementedMailHooks) mustEmbedUnimplementedMailHooks() {}
-func (MailHookFuncs) mustEmbedUnimplementedMailHooks()          {}
-
 // LoadMail calls h.Load, unless that is nil.
 func (h MailHookFuncs) LoadMail(ctx context.Context, rows MailRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -307,9 +304,6 @@ func (UnimplementedRequestHooks) LoadRequest(context.Context, RequestRows) error
 
 // ApplyRequest does nothing.
 func (UnimplementedRequestHooks) ApplyRequest(context.Context, []RequestEvent) error { return nil }
-
-func (UnimplementedRequestHooks) mustEmbedUnimplementedRequestHooks() {}
-func (RequestHookFuncs) mustEmbedUnimplementedRequestHooks()          {}
 
 // LoadRequest calls h.Load, unless that is nil.
 func (h RequestHookFuncs) LoadRequest(ctx context.Context, rows RequestRows) error {

@@ -41,15 +41,15 @@ type (
 	DomainPrefix = runtime.Prefix[DomainKey]
 	// DomainOption configures the table for a program that uses package runtime directly.
 	DomainOption = runtime.TableOption
-	// DomainHooks is for WithDomainHooks; see also fold.Follow. Embed UnimplementedDomainHooks, or use DomainHookFuncs.
+	// DomainHooks is for WithDomainHooks; see also fold.Follow. Implement both methods, or use DomainHookFuncs.
 	DomainHooks interface {
 		LoadDomain(context.Context, DomainRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyDomain(context.Context, []DomainEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedDomainHooks()
 	}
 	// DomainHookFuncs implements DomainHooks with two functions. Either may be nil.
 	DomainHookFuncs runtime.Hooks[DomainKey, *domainsv1.Domain]
-	// UnimplementedDomainHooks implements DomainHooks with methods that do nothing.
+	// UnimplementedDomainHooks implements DomainHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadDomain, a restart skips the stored rows.
 	UnimplementedDomainHooks struct{}
 	// CertKey is the key "cert.{host}" in bucket "certs".
 	CertKey struct{ Host string }
@@ -79,15 +79,15 @@ type (
 	CertPrefix = runtime.Prefix[CertKey]
 	// CertOption configures the table for a program that uses package runtime directly.
 	CertOption = runtime.TableOption
-	// CertHooks is for WithCertHooks; see also fold.Follow. Embed UnimplementedCertHooks, or use CertHookFuncs.
+	// CertHooks is for WithCertHooks; see also fold.Follow. Implement both methods, or use CertHookFuncs.
 	CertHooks interface {
 		LoadCert(context.Context, CertRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyCert(context.Context, []CertEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedCertHooks()
 	}
 	// CertHookFuncs implements CertHooks with two functions. Either may be nil.
 	CertHookFuncs runtime.Hooks[CertKey, *domainsv1.Cert]
-	// UnimplementedCertHooks implements CertHooks with methods that do nothing.
+	// UnimplementedCertHooks implements CertHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadCert, a restart skips the stored rows.
 	UnimplementedCertHooks struct{}
 )
 
@@ -257,9 +257,6 @@ func (UnimplementedDomainHooks) LoadDomain(context.Context, DomainRows) error { 
 
 // ApplyDomain does nothing.
 func (UnimplementedDomainHooks) ApplyDomain(context.Context, []DomainEvent) error { return nil }
-
-func (UnimplementedDomainHooks) mustEmbedUnimplementedDomainHooks() {}
-func (DomainHookFuncs) mustEmbedUnimplementedDomainHooks()          {}
 
 // LoadDomain calls h.Load, unless that is nil.
 func (h DomainHookFuncs) LoadDomain(ctx context.Context, rows DomainRows) error {
@@ -431,9 +428,6 @@ func (UnimplementedCertHooks) LoadCert(context.Context, CertRows) error { return
 
 // ApplyCert does nothing.
 func (UnimplementedCertHooks) ApplyCert(context.Context, []CertEvent) error { return nil }
-
-func (UnimplementedCertHooks) mustEmbedUnimplementedCertHooks() {}
-func (CertHookFuncs) mustEmbedUnimplementedCertHooks()          {}
 
 // LoadCert calls h.Load, unless that is nil.
 func (h CertHookFuncs) LoadCert(ctx context.Context, rows CertRows) error {

@@ -41,15 +41,15 @@ type (
 	RulePrefix = runtime.Prefix[RuleKey]
 	// RuleOption configures the table for a program that uses package runtime directly.
 	RuleOption = runtime.TableOption
-	// RuleHooks is for WithRuleHooks; see also fold.Follow. Embed UnimplementedRuleHooks, or use RuleHookFuncs.
+	// RuleHooks is for WithRuleHooks; see also fold.Follow. Implement both methods, or use RuleHookFuncs.
 	RuleHooks interface {
 		LoadRule(context.Context, RuleRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyRule(context.Context, []RuleEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedRuleHooks()
 	}
 	// RuleHookFuncs implements RuleHooks with two functions. Either may be nil.
 	RuleHookFuncs runtime.Hooks[RuleKey, *tunnelsv1.Rule]
-	// UnimplementedRuleHooks implements RuleHooks with methods that do nothing.
+	// UnimplementedRuleHooks implements RuleHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadRule, a restart skips the stored rows.
 	UnimplementedRuleHooks struct{}
 	// TunnelKey is the key "tunnel.{service}.{node}" in bucket "tunnels".
 	TunnelKey struct{ Service, Node string }
@@ -79,15 +79,15 @@ type (
 	TunnelPrefix = runtime.Prefix[TunnelKey]
 	// TunnelOption configures the table for a program that uses package runtime directly.
 	TunnelOption = runtime.TableOption
-	// TunnelHooks is for WithTunnelHooks; see also fold.Follow. Embed UnimplementedTunnelHooks, or use TunnelHookFuncs.
+	// TunnelHooks is for WithTunnelHooks; see also fold.Follow. Implement both methods, or use TunnelHookFuncs.
 	TunnelHooks interface {
 		LoadTunnel(context.Context, TunnelRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyTunnel(context.Context, []TunnelEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedTunnelHooks()
 	}
 	// TunnelHookFuncs implements TunnelHooks with two functions. Either may be nil.
 	TunnelHookFuncs runtime.Hooks[TunnelKey, *tunnelsv1.Tunnel]
-	// UnimplementedTunnelHooks implements TunnelHooks with methods that do nothing.
+	// UnimplementedTunnelHooks implements TunnelHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadTunnel, a restart skips the stored rows.
 	UnimplementedTunnelHooks struct{}
 )
 
@@ -263,9 +263,6 @@ func (UnimplementedRuleHooks) LoadRule(context.Context, RuleRows) error { return
 // ApplyRule does nothing.
 func (UnimplementedRuleHooks) ApplyRule(context.Context, []RuleEvent) error { return nil }
 
-func (UnimplementedRuleHooks) mustEmbedUnimplementedRuleHooks() {}
-func (RuleHookFuncs) mustEmbedUnimplementedRuleHooks()          {}
-
 // LoadRule calls h.Load, unless that is nil.
 func (h RuleHookFuncs) LoadRule(ctx context.Context, rows RuleRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -423,9 +420,6 @@ func (UnimplementedTunnelHooks) LoadTunnel(context.Context, TunnelRows) error { 
 
 // ApplyTunnel does nothing.
 func (UnimplementedTunnelHooks) ApplyTunnel(context.Context, []TunnelEvent) error { return nil }
-
-func (UnimplementedTunnelHooks) mustEmbedUnimplementedTunnelHooks() {}
-func (TunnelHookFuncs) mustEmbedUnimplementedTunnelHooks()          {}
 
 // LoadTunnel calls h.Load, unless that is nil.
 func (h TunnelHookFuncs) LoadTunnel(ctx context.Context, rows TunnelRows) error {

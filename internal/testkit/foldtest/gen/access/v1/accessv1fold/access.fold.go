@@ -41,15 +41,15 @@ type (
 	CredentialPrefix = runtime.Prefix[CredentialKey]
 	// CredentialOption configures the table for a program that uses package runtime directly.
 	CredentialOption = runtime.TableOption
-	// CredentialHooks is for WithCredentialHooks; see also fold.Follow. Embed UnimplementedCredentialHooks, or use CredentialHookFuncs.
+	// CredentialHooks is for WithCredentialHooks; see also fold.Follow. Implement both methods, or use CredentialHookFuncs.
 	CredentialHooks interface {
 		LoadCredential(context.Context, CredentialRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyCredential(context.Context, []CredentialEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedCredentialHooks()
 	}
 	// CredentialHookFuncs implements CredentialHooks with two functions. Either may be nil.
 	CredentialHookFuncs runtime.Hooks[CredentialKey, *accessv1.Credential]
-	// UnimplementedCredentialHooks implements CredentialHooks with methods that do nothing.
+	// UnimplementedCredentialHooks implements CredentialHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadCredential, a restart skips the stored rows.
 	UnimplementedCredentialHooks struct{}
 )
 
@@ -208,9 +208,6 @@ func (UnimplementedCredentialHooks) LoadCredential(context.Context, CredentialRo
 func (UnimplementedCredentialHooks) ApplyCredential(context.Context, []CredentialEvent) error {
 	return nil
 }
-
-func (UnimplementedCredentialHooks) mustEmbedUnimplementedCredentialHooks() {}
-func (CredentialHookFuncs) mustEmbedUnimplementedCredentialHooks()          {}
 
 // LoadCredential calls h.Load, unless that is nil.
 func (h CredentialHookFuncs) LoadCredential(ctx context.Context, rows CredentialRows) error {

@@ -40,15 +40,15 @@ type (
 	TenantPrefix = runtime.Prefix[TenantKey]
 	// TenantOption configures the table for a program that uses package runtime directly.
 	TenantOption = runtime.TableOption
-	// TenantHooks is for WithTenantHooks; see also fold.Follow. Embed UnimplementedTenantHooks, or use TenantHookFuncs.
+	// TenantHooks is for WithTenantHooks; see also fold.Follow. Implement both methods, or use TenantHookFuncs.
 	TenantHooks interface {
 		LoadTenant(context.Context, TenantRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyTenant(context.Context, []TenantEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedTenantHooks()
 	}
 	// TenantHookFuncs implements TenantHooks with two functions. Either may be nil.
 	TenantHookFuncs runtime.Hooks[TenantKey, *adminv1.Tenant]
-	// UnimplementedTenantHooks implements TenantHooks with methods that do nothing.
+	// UnimplementedTenantHooks implements TenantHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadTenant, a restart skips the stored rows.
 	UnimplementedTenantHooks struct{}
 	// AppKey is the key "app.{tenant}.{name}" in bucket "admin".
 	AppKey struct{ Tenant, Name string }
@@ -77,15 +77,15 @@ type (
 	AppPrefix = runtime.Prefix[AppKey]
 	// AppOption configures the table for a program that uses package runtime directly.
 	AppOption = runtime.TableOption
-	// AppHooks is for WithAppHooks; see also fold.Follow. Embed UnimplementedAppHooks, or use AppHookFuncs.
+	// AppHooks is for WithAppHooks; see also fold.Follow. Implement both methods, or use AppHookFuncs.
 	AppHooks interface {
 		LoadApp(context.Context, AppRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyApp(context.Context, []AppEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedAppHooks()
 	}
 	// AppHookFuncs implements AppHooks with two functions. Either may be nil.
 	AppHookFuncs runtime.Hooks[AppKey, *adminv1.App]
-	// UnimplementedAppHooks implements AppHooks with methods that do nothing.
+	// UnimplementedAppHooks implements AppHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadApp, a restart skips the stored rows.
 	UnimplementedAppHooks struct{}
 )
 
@@ -237,9 +237,6 @@ func (UnimplementedTenantHooks) LoadTenant(context.Context, TenantRows) error { 
 
 // ApplyTenant does nothing.
 func (UnimplementedTenantHooks) ApplyTenant(context.Context, []TenantEvent) error { return nil }
-
-func (UnimplementedTenantHooks) mustEmbedUnimplementedTenantHooks() {}
-func (TenantHookFuncs) mustEmbedUnimplementedTenantHooks()          {}
 
 // LoadTenant calls h.Load, unless that is nil.
 func (h TenantHookFuncs) LoadTenant(ctx context.Context, rows TenantRows) error {
@@ -415,9 +412,6 @@ func (UnimplementedAppHooks) LoadApp(context.Context, AppRows) error { return ni
 
 // ApplyApp does nothing.
 func (UnimplementedAppHooks) ApplyApp(context.Context, []AppEvent) error { return nil }
-
-func (UnimplementedAppHooks) mustEmbedUnimplementedAppHooks() {}
-func (AppHookFuncs) mustEmbedUnimplementedAppHooks()          {}
 
 // LoadApp calls h.Load, unless that is nil.
 func (h AppHookFuncs) LoadApp(ctx context.Context, rows AppRows) error {

@@ -41,15 +41,15 @@ type (
 	BinaryPrefix = runtime.Prefix[BinaryKey]
 	// BinaryOption configures the table for a program that uses package runtime directly.
 	BinaryOption = runtime.TableOption
-	// BinaryHooks is for WithBinaryHooks; see also fold.Follow. Embed UnimplementedBinaryHooks, or use BinaryHookFuncs.
+	// BinaryHooks is for WithBinaryHooks; see also fold.Follow. Implement both methods, or use BinaryHookFuncs.
 	BinaryHooks interface {
 		LoadBinary(context.Context, BinaryRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyBinary(context.Context, []BinaryEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedBinaryHooks()
 	}
 	// BinaryHookFuncs implements BinaryHooks with two functions. Either may be nil.
 	BinaryHookFuncs runtime.Hooks[BinaryKey, *codecv1.Binary]
-	// UnimplementedBinaryHooks implements BinaryHooks with methods that do nothing.
+	// UnimplementedBinaryHooks implements BinaryHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadBinary, a restart skips the stored rows.
 	UnimplementedBinaryHooks struct{}
 	// JsonKey is the key "json.{id}.{n}" in bucket "test".
 	JsonKey struct {
@@ -82,15 +82,15 @@ type (
 	JsonPrefix = runtime.Prefix[JsonKey]
 	// JsonOption configures the table for a program that uses package runtime directly.
 	JsonOption = runtime.TableOption
-	// JsonHooks is for WithJsonHooks; see also fold.Follow. Embed UnimplementedJsonHooks, or use JsonHookFuncs.
+	// JsonHooks is for WithJsonHooks; see also fold.Follow. Implement both methods, or use JsonHookFuncs.
 	JsonHooks interface {
 		LoadJson(context.Context, JsonRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyJson(context.Context, []JsonEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedJsonHooks()
 	}
 	// JsonHookFuncs implements JsonHooks with two functions. Either may be nil.
 	JsonHookFuncs runtime.Hooks[JsonKey, *codecv1.Json]
-	// UnimplementedJsonHooks implements JsonHooks with methods that do nothing.
+	// UnimplementedJsonHooks implements JsonHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadJson, a restart skips the stored rows.
 	UnimplementedJsonHooks struct{}
 	// JsonFilledKey is the key "jsonfilled.{id}.{at}" in bucket "test".
 	JsonFilledKey struct {
@@ -123,15 +123,15 @@ type (
 	JsonFilledPrefix = runtime.Prefix[JsonFilledKey]
 	// JsonFilledOption configures the table for a program that uses package runtime directly.
 	JsonFilledOption = runtime.TableOption
-	// JsonFilledHooks is for WithJsonFilledHooks; see also fold.Follow. Embed UnimplementedJsonFilledHooks, or use JsonFilledHookFuncs.
+	// JsonFilledHooks is for WithJsonFilledHooks; see also fold.Follow. Implement both methods, or use JsonFilledHookFuncs.
 	JsonFilledHooks interface {
 		LoadJsonFilled(context.Context, JsonFilledRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyJsonFilled(context.Context, []JsonFilledEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedJsonFilledHooks()
 	}
 	// JsonFilledHookFuncs implements JsonFilledHooks with two functions. Either may be nil.
 	JsonFilledHookFuncs runtime.Hooks[JsonFilledKey, *codecv1.JsonFilled]
-	// UnimplementedJsonFilledHooks implements JsonFilledHooks with methods that do nothing.
+	// UnimplementedJsonFilledHooks implements JsonFilledHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadJsonFilled, a restart skips the stored rows.
 	UnimplementedJsonFilledHooks struct{}
 	// SharedKey is the key "shared.{id}" in bucket "test".
 	SharedKey struct{ ID string }
@@ -161,15 +161,15 @@ type (
 	SharedPrefix = runtime.Prefix[SharedKey]
 	// SharedOption configures the table for a program that uses package runtime directly.
 	SharedOption = runtime.TableOption
-	// SharedHooks is for WithSharedHooks; see also fold.Follow. Embed UnimplementedSharedHooks, or use SharedHookFuncs.
+	// SharedHooks is for WithSharedHooks; see also fold.Follow. Implement both methods, or use SharedHookFuncs.
 	SharedHooks interface {
 		LoadShared(context.Context, SharedRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyShared(context.Context, []SharedEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedSharedHooks()
 	}
 	// SharedHookFuncs implements SharedHooks with two functions. Either may be nil.
 	SharedHookFuncs runtime.Hooks[SharedKey, *codecv1.Shared]
-	// UnimplementedSharedHooks implements SharedHooks with methods that do nothing.
+	// UnimplementedSharedHooks implements SharedHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadShared, a restart skips the stored rows.
 	UnimplementedSharedHooks struct{}
 	// RawBytesKey is the key "raw.{id}.{part}" in bucket "test".
 	RawBytesKey struct {
@@ -202,15 +202,15 @@ type (
 	RawBytesPrefix = runtime.Prefix[RawBytesKey]
 	// RawBytesOption configures the table for a program that uses package runtime directly.
 	RawBytesOption = runtime.TableOption
-	// RawBytesHooks is for WithRawBytesHooks; see also fold.Follow. Embed UnimplementedRawBytesHooks, or use RawBytesHookFuncs.
+	// RawBytesHooks is for WithRawBytesHooks; see also fold.Follow. Implement both methods, or use RawBytesHookFuncs.
 	RawBytesHooks interface {
 		LoadRawBytes(context.Context, RawBytesRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyRawBytes(context.Context, []RawBytesEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedRawBytesHooks()
 	}
 	// RawBytesHookFuncs implements RawBytesHooks with two functions. Either may be nil.
 	RawBytesHookFuncs runtime.Hooks[RawBytesKey, *codecv1.RawBytes]
-	// UnimplementedRawBytesHooks implements RawBytesHooks with methods that do nothing.
+	// UnimplementedRawBytesHooks implements RawBytesHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadRawBytes, a restart skips the stored rows.
 	UnimplementedRawBytesHooks struct{}
 	// RawTextKey is the key "text.{name}" in bucket "test".
 	RawTextKey struct{ Name string }
@@ -240,15 +240,15 @@ type (
 	RawTextPrefix = runtime.Prefix[RawTextKey]
 	// RawTextOption configures the table for a program that uses package runtime directly.
 	RawTextOption = runtime.TableOption
-	// RawTextHooks is for WithRawTextHooks; see also fold.Follow. Embed UnimplementedRawTextHooks, or use RawTextHookFuncs.
+	// RawTextHooks is for WithRawTextHooks; see also fold.Follow. Implement both methods, or use RawTextHookFuncs.
 	RawTextHooks interface {
 		LoadRawText(context.Context, RawTextRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyRawText(context.Context, []RawTextEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedRawTextHooks()
 	}
 	// RawTextHookFuncs implements RawTextHooks with two functions. Either may be nil.
 	RawTextHookFuncs runtime.Hooks[RawTextKey, *codecv1.RawText]
-	// UnimplementedRawTextHooks implements RawTextHooks with methods that do nothing.
+	// UnimplementedRawTextHooks implements RawTextHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadRawText, a restart skips the stored rows.
 	UnimplementedRawTextHooks struct{}
 	// RawOneKey is the key "rawone" in bucket "test".
 	RawOneKey struct{}
@@ -278,15 +278,15 @@ type (
 	RawOnePrefix = runtime.Prefix[RawOneKey]
 	// RawOneOption configures the table for a program that uses package runtime directly.
 	RawOneOption = runtime.TableOption
-	// RawOneHooks is for WithRawOneHooks; see also fold.Follow. Embed UnimplementedRawOneHooks, or use RawOneHookFuncs.
+	// RawOneHooks is for WithRawOneHooks; see also fold.Follow. Implement both methods, or use RawOneHookFuncs.
 	RawOneHooks interface {
 		LoadRawOne(context.Context, RawOneRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyRawOne(context.Context, []RawOneEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedRawOneHooks()
 	}
 	// RawOneHookFuncs implements RawOneHooks with two functions. Either may be nil.
 	RawOneHookFuncs runtime.Hooks[RawOneKey, *codecv1.RawOne]
-	// UnimplementedRawOneHooks implements RawOneHooks with methods that do nothing.
+	// UnimplementedRawOneHooks implements RawOneHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadRawOne, a restart skips the stored rows.
 	UnimplementedRawOneHooks struct{}
 	// AnyRawKey is the key "anyraw.{id}" in bucket "test".
 	AnyRawKey struct{ ID string }
@@ -316,15 +316,15 @@ type (
 	AnyRawPrefix = runtime.Prefix[AnyRawKey]
 	// AnyRawOption configures the table for a program that uses package runtime directly.
 	AnyRawOption = runtime.TableOption
-	// AnyRawHooks is for WithAnyRawHooks; see also fold.Follow. Embed UnimplementedAnyRawHooks, or use AnyRawHookFuncs.
+	// AnyRawHooks is for WithAnyRawHooks; see also fold.Follow. Implement both methods, or use AnyRawHookFuncs.
 	AnyRawHooks interface {
 		LoadAnyRaw(context.Context, AnyRawRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyAnyRaw(context.Context, []AnyRawEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedAnyRawHooks()
 	}
 	// AnyRawHookFuncs implements AnyRawHooks with two functions. Either may be nil.
 	AnyRawHookFuncs runtime.Hooks[AnyRawKey, *codecv1.AnyRaw]
-	// UnimplementedAnyRawHooks implements AnyRawHooks with methods that do nothing.
+	// UnimplementedAnyRawHooks implements AnyRawHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadAnyRaw, a restart skips the stored rows.
 	UnimplementedAnyRawHooks struct{}
 	// AnyJsonKey is the key "anyjson.{id}" in bucket "test".
 	AnyJsonKey struct{ ID string }
@@ -354,15 +354,15 @@ type (
 	AnyJsonPrefix = runtime.Prefix[AnyJsonKey]
 	// AnyJsonOption configures the table for a program that uses package runtime directly.
 	AnyJsonOption = runtime.TableOption
-	// AnyJsonHooks is for WithAnyJsonHooks; see also fold.Follow. Embed UnimplementedAnyJsonHooks, or use AnyJsonHookFuncs.
+	// AnyJsonHooks is for WithAnyJsonHooks; see also fold.Follow. Implement both methods, or use AnyJsonHookFuncs.
 	AnyJsonHooks interface {
 		LoadAnyJson(context.Context, AnyJsonRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyAnyJson(context.Context, []AnyJsonEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedAnyJsonHooks()
 	}
 	// AnyJsonHookFuncs implements AnyJsonHooks with two functions. Either may be nil.
 	AnyJsonHookFuncs runtime.Hooks[AnyJsonKey, *codecv1.AnyJson]
-	// UnimplementedAnyJsonHooks implements AnyJsonHooks with methods that do nothing.
+	// UnimplementedAnyJsonHooks implements AnyJsonHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadAnyJson, a restart skips the stored rows.
 	UnimplementedAnyJsonHooks struct{}
 	// AnyBinaryKey is the key "anybinary.{id}" in bucket "test".
 	AnyBinaryKey struct{ ID string }
@@ -392,15 +392,15 @@ type (
 	AnyBinaryPrefix = runtime.Prefix[AnyBinaryKey]
 	// AnyBinaryOption configures the table for a program that uses package runtime directly.
 	AnyBinaryOption = runtime.TableOption
-	// AnyBinaryHooks is for WithAnyBinaryHooks; see also fold.Follow. Embed UnimplementedAnyBinaryHooks, or use AnyBinaryHookFuncs.
+	// AnyBinaryHooks is for WithAnyBinaryHooks; see also fold.Follow. Implement both methods, or use AnyBinaryHookFuncs.
 	AnyBinaryHooks interface {
 		LoadAnyBinary(context.Context, AnyBinaryRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyAnyBinary(context.Context, []AnyBinaryEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedAnyBinaryHooks()
 	}
 	// AnyBinaryHookFuncs implements AnyBinaryHooks with two functions. Either may be nil.
 	AnyBinaryHookFuncs runtime.Hooks[AnyBinaryKey, *codecv1.AnyBinary]
-	// UnimplementedAnyBinaryHooks implements AnyBinaryHooks with methods that do nothing.
+	// UnimplementedAnyBinaryHooks implements AnyBinaryHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadAnyBinary, a restart skips the stored rows.
 	UnimplementedAnyBinaryHooks struct{}
 	// CheckedKey is the key "checked.{id}" in bucket "test".
 	CheckedKey struct{ ID string }
@@ -430,15 +430,15 @@ type (
 	CheckedPrefix = runtime.Prefix[CheckedKey]
 	// CheckedOption configures the table for a program that uses package runtime directly.
 	CheckedOption = runtime.TableOption
-	// CheckedHooks is for WithCheckedHooks; see also fold.Follow. Embed UnimplementedCheckedHooks, or use CheckedHookFuncs.
+	// CheckedHooks is for WithCheckedHooks; see also fold.Follow. Implement both methods, or use CheckedHookFuncs.
 	CheckedHooks interface {
 		LoadChecked(context.Context, CheckedRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyChecked(context.Context, []CheckedEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedCheckedHooks()
 	}
 	// CheckedHookFuncs implements CheckedHooks with two functions. Either may be nil.
 	CheckedHookFuncs runtime.Hooks[CheckedKey, *codecv1.Checked]
-	// UnimplementedCheckedHooks implements CheckedHooks with methods that do nothing.
+	// UnimplementedCheckedHooks implements CheckedHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadChecked, a restart skips the stored rows.
 	UnimplementedCheckedHooks struct{}
 	// CheckedFilledKey is the key "checkedfilled.{id}" in bucket "test".
 	CheckedFilledKey struct{ ID string }
@@ -468,15 +468,15 @@ type (
 	CheckedFilledPrefix = runtime.Prefix[CheckedFilledKey]
 	// CheckedFilledOption configures the table for a program that uses package runtime directly.
 	CheckedFilledOption = runtime.TableOption
-	// CheckedFilledHooks is for WithCheckedFilledHooks; see also fold.Follow. Embed UnimplementedCheckedFilledHooks, or use CheckedFilledHookFuncs.
+	// CheckedFilledHooks is for WithCheckedFilledHooks; see also fold.Follow. Implement both methods, or use CheckedFilledHookFuncs.
 	CheckedFilledHooks interface {
 		LoadCheckedFilled(context.Context, CheckedFilledRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyCheckedFilled(context.Context, []CheckedFilledEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedCheckedFilledHooks()
 	}
 	// CheckedFilledHookFuncs implements CheckedFilledHooks with two functions. Either may be nil.
 	CheckedFilledHookFuncs runtime.Hooks[CheckedFilledKey, *codecv1.CheckedFilled]
-	// UnimplementedCheckedFilledHooks implements CheckedFilledHooks with methods that do nothing.
+	// UnimplementedCheckedFilledHooks implements CheckedFilledHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadCheckedFilled, a restart skips the stored rows.
 	UnimplementedCheckedFilledHooks struct{}
 	// CheckedHaltKey is the key "checkedhalt.{id}" in bucket "test".
 	CheckedHaltKey struct{ ID string }
@@ -506,15 +506,15 @@ type (
 	CheckedHaltPrefix = runtime.Prefix[CheckedHaltKey]
 	// CheckedHaltOption configures the table for a program that uses package runtime directly.
 	CheckedHaltOption = runtime.TableOption
-	// CheckedHaltHooks is for WithCheckedHaltHooks; see also fold.Follow. Embed UnimplementedCheckedHaltHooks, or use CheckedHaltHookFuncs.
+	// CheckedHaltHooks is for WithCheckedHaltHooks; see also fold.Follow. Implement both methods, or use CheckedHaltHookFuncs.
 	CheckedHaltHooks interface {
 		LoadCheckedHalt(context.Context, CheckedHaltRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyCheckedHalt(context.Context, []CheckedHaltEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedCheckedHaltHooks()
 	}
 	// CheckedHaltHookFuncs implements CheckedHaltHooks with two functions. Either may be nil.
 	CheckedHaltHookFuncs runtime.Hooks[CheckedHaltKey, *codecv1.CheckedHalt]
-	// UnimplementedCheckedHaltHooks implements CheckedHaltHooks with methods that do nothing.
+	// UnimplementedCheckedHaltHooks implements CheckedHaltHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadCheckedHalt, a restart skips the stored rows.
 	UnimplementedCheckedHaltHooks struct{}
 )
 
@@ -712,9 +712,6 @@ func (UnimplementedBinaryHooks) LoadBinary(context.Context, BinaryRows) error { 
 // ApplyBinary does nothing.
 func (UnimplementedBinaryHooks) ApplyBinary(context.Context, []BinaryEvent) error { return nil }
 
-func (UnimplementedBinaryHooks) mustEmbedUnimplementedBinaryHooks() {}
-func (BinaryHookFuncs) mustEmbedUnimplementedBinaryHooks()          {}
-
 // LoadBinary calls h.Load, unless that is nil.
 func (h BinaryHookFuncs) LoadBinary(ctx context.Context, rows BinaryRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -870,9 +867,6 @@ func (UnimplementedJsonHooks) LoadJson(context.Context, JsonRows) error { return
 
 // ApplyJson does nothing.
 func (UnimplementedJsonHooks) ApplyJson(context.Context, []JsonEvent) error { return nil }
-
-func (UnimplementedJsonHooks) mustEmbedUnimplementedJsonHooks() {}
-func (JsonHookFuncs) mustEmbedUnimplementedJsonHooks()          {}
 
 // LoadJson calls h.Load, unless that is nil.
 func (h JsonHookFuncs) LoadJson(ctx context.Context, rows JsonRows) error {
@@ -1041,9 +1035,6 @@ func (UnimplementedJsonFilledHooks) ApplyJsonFilled(context.Context, []JsonFille
 	return nil
 }
 
-func (UnimplementedJsonFilledHooks) mustEmbedUnimplementedJsonFilledHooks() {}
-func (JsonFilledHookFuncs) mustEmbedUnimplementedJsonFilledHooks()          {}
-
 // LoadJsonFilled calls h.Load, unless that is nil.
 func (h JsonFilledHookFuncs) LoadJsonFilled(ctx context.Context, rows JsonFilledRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -1196,9 +1187,6 @@ func (UnimplementedSharedHooks) LoadShared(context.Context, SharedRows) error { 
 
 // ApplyShared does nothing.
 func (UnimplementedSharedHooks) ApplyShared(context.Context, []SharedEvent) error { return nil }
-
-func (UnimplementedSharedHooks) mustEmbedUnimplementedSharedHooks() {}
-func (SharedHookFuncs) mustEmbedUnimplementedSharedHooks()          {}
 
 // LoadShared calls h.Load, unless that is nil.
 func (h SharedHookFuncs) LoadShared(ctx context.Context, rows SharedRows) error {
@@ -1360,9 +1348,6 @@ func (UnimplementedRawBytesHooks) LoadRawBytes(context.Context, RawBytesRows) er
 // ApplyRawBytes does nothing.
 func (UnimplementedRawBytesHooks) ApplyRawBytes(context.Context, []RawBytesEvent) error { return nil }
 
-func (UnimplementedRawBytesHooks) mustEmbedUnimplementedRawBytesHooks() {}
-func (RawBytesHookFuncs) mustEmbedUnimplementedRawBytesHooks()          {}
-
 // LoadRawBytes calls h.Load, unless that is nil.
 func (h RawBytesHookFuncs) LoadRawBytes(ctx context.Context, rows RawBytesRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -1512,9 +1497,6 @@ func (UnimplementedRawTextHooks) LoadRawText(context.Context, RawTextRows) error
 
 // ApplyRawText does nothing.
 func (UnimplementedRawTextHooks) ApplyRawText(context.Context, []RawTextEvent) error { return nil }
-
-func (UnimplementedRawTextHooks) mustEmbedUnimplementedRawTextHooks() {}
-func (RawTextHookFuncs) mustEmbedUnimplementedRawTextHooks()          {}
 
 // LoadRawText calls h.Load, unless that is nil.
 func (h RawTextHookFuncs) LoadRawText(ctx context.Context, rows RawTextRows) error {
@@ -1669,9 +1651,6 @@ func (UnimplementedRawOneHooks) LoadRawOne(context.Context, RawOneRows) error { 
 // ApplyRawOne does nothing.
 func (UnimplementedRawOneHooks) ApplyRawOne(context.Context, []RawOneEvent) error { return nil }
 
-func (UnimplementedRawOneHooks) mustEmbedUnimplementedRawOneHooks() {}
-func (RawOneHookFuncs) mustEmbedUnimplementedRawOneHooks()          {}
-
 // LoadRawOne calls h.Load, unless that is nil.
 func (h RawOneHookFuncs) LoadRawOne(ctx context.Context, rows RawOneRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -1825,9 +1804,6 @@ func (UnimplementedAnyRawHooks) LoadAnyRaw(context.Context, AnyRawRows) error { 
 // ApplyAnyRaw does nothing.
 func (UnimplementedAnyRawHooks) ApplyAnyRaw(context.Context, []AnyRawEvent) error { return nil }
 
-func (UnimplementedAnyRawHooks) mustEmbedUnimplementedAnyRawHooks() {}
-func (AnyRawHookFuncs) mustEmbedUnimplementedAnyRawHooks()          {}
-
 // LoadAnyRaw calls h.Load, unless that is nil.
 func (h AnyRawHookFuncs) LoadAnyRaw(ctx context.Context, rows AnyRawRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -1980,9 +1956,6 @@ func (UnimplementedAnyJsonHooks) LoadAnyJson(context.Context, AnyJsonRows) error
 
 // ApplyAnyJson does nothing.
 func (UnimplementedAnyJsonHooks) ApplyAnyJson(context.Context, []AnyJsonEvent) error { return nil }
-
-func (UnimplementedAnyJsonHooks) mustEmbedUnimplementedAnyJsonHooks() {}
-func (AnyJsonHookFuncs) mustEmbedUnimplementedAnyJsonHooks()          {}
 
 // LoadAnyJson calls h.Load, unless that is nil.
 func (h AnyJsonHookFuncs) LoadAnyJson(ctx context.Context, rows AnyJsonRows) error {
@@ -2143,9 +2116,6 @@ func (UnimplementedAnyBinaryHooks) ApplyAnyBinary(context.Context, []AnyBinaryEv
 	return nil
 }
 
-func (UnimplementedAnyBinaryHooks) mustEmbedUnimplementedAnyBinaryHooks() {}
-func (AnyBinaryHookFuncs) mustEmbedUnimplementedAnyBinaryHooks()          {}
-
 // LoadAnyBinary calls h.Load, unless that is nil.
 func (h AnyBinaryHookFuncs) LoadAnyBinary(ctx context.Context, rows AnyBinaryRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -2298,9 +2268,6 @@ func (UnimplementedCheckedHooks) LoadChecked(context.Context, CheckedRows) error
 
 // ApplyChecked does nothing.
 func (UnimplementedCheckedHooks) ApplyChecked(context.Context, []CheckedEvent) error { return nil }
-
-func (UnimplementedCheckedHooks) mustEmbedUnimplementedCheckedHooks() {}
-func (CheckedHookFuncs) mustEmbedUnimplementedCheckedHooks()          {}
 
 // LoadChecked calls h.Load, unless that is nil.
 func (h CheckedHookFuncs) LoadChecked(ctx context.Context, rows CheckedRows) error {
@@ -2467,9 +2434,6 @@ func (UnimplementedCheckedFilledHooks) ApplyCheckedFilled(context.Context, []Che
 	return nil
 }
 
-func (UnimplementedCheckedFilledHooks) mustEmbedUnimplementedCheckedFilledHooks() {}
-func (CheckedFilledHookFuncs) mustEmbedUnimplementedCheckedFilledHooks()          {}
-
 // LoadCheckedFilled calls h.Load, unless that is nil.
 func (h CheckedFilledHookFuncs) LoadCheckedFilled(ctx context.Context, rows CheckedFilledRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -2634,9 +2598,6 @@ func (UnimplementedCheckedHaltHooks) LoadCheckedHalt(context.Context, CheckedHal
 func (UnimplementedCheckedHaltHooks) ApplyCheckedHalt(context.Context, []CheckedHaltEvent) error {
 	return nil
 }
-
-func (UnimplementedCheckedHaltHooks) mustEmbedUnimplementedCheckedHaltHooks() {}
-func (CheckedHaltHookFuncs) mustEmbedUnimplementedCheckedHaltHooks()          {}
 
 // LoadCheckedHalt calls h.Load, unless that is nil.
 func (h CheckedHaltHookFuncs) LoadCheckedHalt(ctx context.Context, rows CheckedHaltRows) error {

@@ -40,15 +40,15 @@ type (
 	StepOnePrefix = runtime.Prefix[StepOneKey]
 	// StepOneOption configures the table for a program that uses package runtime directly.
 	StepOneOption = runtime.TableOption
-	// StepOneHooks is for WithStepOneHooks; see also fold.Follow. Embed UnimplementedStepOneHooks, or use StepOneHookFuncs.
+	// StepOneHooks is for WithStepOneHooks; see also fold.Follow. Implement both methods, or use StepOneHookFuncs.
 	StepOneHooks interface {
 		LoadStepOne(context.Context, StepOneRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyStepOne(context.Context, []StepOneEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedStepOneHooks()
 	}
 	// StepOneHookFuncs implements StepOneHooks with two functions. Either may be nil.
 	StepOneHookFuncs runtime.Hooks[StepOneKey, *codecv1.StepOne]
-	// UnimplementedStepOneHooks implements StepOneHooks with methods that do nothing.
+	// UnimplementedStepOneHooks implements StepOneHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadStepOne, a restart skips the stored rows.
 	UnimplementedStepOneHooks struct{}
 	// StepTwoKey is the key "step.{id}" in bucket "two".
 	StepTwoKey struct{ ID string }
@@ -77,15 +77,15 @@ type (
 	StepTwoPrefix = runtime.Prefix[StepTwoKey]
 	// StepTwoOption configures the table for a program that uses package runtime directly.
 	StepTwoOption = runtime.TableOption
-	// StepTwoHooks is for WithStepTwoHooks; see also fold.Follow. Embed UnimplementedStepTwoHooks, or use StepTwoHookFuncs.
+	// StepTwoHooks is for WithStepTwoHooks; see also fold.Follow. Implement both methods, or use StepTwoHookFuncs.
 	StepTwoHooks interface {
 		LoadStepTwo(context.Context, StepTwoRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyStepTwo(context.Context, []StepTwoEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedStepTwoHooks()
 	}
 	// StepTwoHookFuncs implements StepTwoHooks with two functions. Either may be nil.
 	StepTwoHookFuncs runtime.Hooks[StepTwoKey, *codecv1.StepTwo]
-	// UnimplementedStepTwoHooks implements StepTwoHooks with methods that do nothing.
+	// UnimplementedStepTwoHooks implements StepTwoHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadStepTwo, a restart skips the stored rows.
 	UnimplementedStepTwoHooks struct{}
 	// StepThreeKey is the key "step.{id}" in bucket "three".
 	StepThreeKey struct{ ID string }
@@ -114,15 +114,15 @@ type (
 	StepThreePrefix = runtime.Prefix[StepThreeKey]
 	// StepThreeOption configures the table for a program that uses package runtime directly.
 	StepThreeOption = runtime.TableOption
-	// StepThreeHooks is for WithStepThreeHooks; see also fold.Follow. Embed UnimplementedStepThreeHooks, or use StepThreeHookFuncs.
+	// StepThreeHooks is for WithStepThreeHooks; see also fold.Follow. Implement both methods, or use StepThreeHookFuncs.
 	StepThreeHooks interface {
 		LoadStepThree(context.Context, StepThreeRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyStepThree(context.Context, []StepThreeEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedStepThreeHooks()
 	}
 	// StepThreeHookFuncs implements StepThreeHooks with two functions. Either may be nil.
 	StepThreeHookFuncs runtime.Hooks[StepThreeKey, *codecv1.StepThree]
-	// UnimplementedStepThreeHooks implements StepThreeHooks with methods that do nothing.
+	// UnimplementedStepThreeHooks implements StepThreeHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadStepThree, a restart skips the stored rows.
 	UnimplementedStepThreeHooks struct{}
 	// StepFourKey is the key "step.{id}" in bucket "four".
 	StepFourKey struct{ ID string }
@@ -151,15 +151,15 @@ type (
 	StepFourPrefix = runtime.Prefix[StepFourKey]
 	// StepFourOption configures the table for a program that uses package runtime directly.
 	StepFourOption = runtime.TableOption
-	// StepFourHooks is for WithStepFourHooks; see also fold.Follow. Embed UnimplementedStepFourHooks, or use StepFourHookFuncs.
+	// StepFourHooks is for WithStepFourHooks; see also fold.Follow. Implement both methods, or use StepFourHookFuncs.
 	StepFourHooks interface {
 		LoadStepFour(context.Context, StepFourRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyStepFour(context.Context, []StepFourEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedStepFourHooks()
 	}
 	// StepFourHookFuncs implements StepFourHooks with two functions. Either may be nil.
 	StepFourHookFuncs runtime.Hooks[StepFourKey, *codecv1.StepFour]
-	// UnimplementedStepFourHooks implements StepFourHooks with methods that do nothing.
+	// UnimplementedStepFourHooks implements StepFourHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadStepFour, a restart skips the stored rows.
 	UnimplementedStepFourHooks struct{}
 )
 
@@ -318,9 +318,6 @@ func (UnimplementedStepOneHooks) LoadStepOne(context.Context, StepOneRows) error
 // ApplyStepOne does nothing.
 func (UnimplementedStepOneHooks) ApplyStepOne(context.Context, []StepOneEvent) error { return nil }
 
-func (UnimplementedStepOneHooks) mustEmbedUnimplementedStepOneHooks() {}
-func (StepOneHookFuncs) mustEmbedUnimplementedStepOneHooks()          {}
-
 // LoadStepOne calls h.Load, unless that is nil.
 func (h StepOneHookFuncs) LoadStepOne(ctx context.Context, rows StepOneRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -473,9 +470,6 @@ func (UnimplementedStepTwoHooks) LoadStepTwo(context.Context, StepTwoRows) error
 
 // ApplyStepTwo does nothing.
 func (UnimplementedStepTwoHooks) ApplyStepTwo(context.Context, []StepTwoEvent) error { return nil }
-
-func (UnimplementedStepTwoHooks) mustEmbedUnimplementedStepTwoHooks() {}
-func (StepTwoHookFuncs) mustEmbedUnimplementedStepTwoHooks()          {}
 
 // LoadStepTwo calls h.Load, unless that is nil.
 func (h StepTwoHookFuncs) LoadStepTwo(ctx context.Context, rows StepTwoRows) error {
@@ -636,9 +630,6 @@ func (UnimplementedStepThreeHooks) ApplyStepThree(context.Context, []StepThreeEv
 	return nil
 }
 
-func (UnimplementedStepThreeHooks) mustEmbedUnimplementedStepThreeHooks() {}
-func (StepThreeHookFuncs) mustEmbedUnimplementedStepThreeHooks()          {}
-
 // LoadStepThree calls h.Load, unless that is nil.
 func (h StepThreeHookFuncs) LoadStepThree(ctx context.Context, rows StepThreeRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -795,9 +786,6 @@ func (UnimplementedStepFourHooks) LoadStepFour(context.Context, StepFourRows) er
 
 // ApplyStepFour does nothing.
 func (UnimplementedStepFourHooks) ApplyStepFour(context.Context, []StepFourEvent) error { return nil }
-
-func (UnimplementedStepFourHooks) mustEmbedUnimplementedStepFourHooks() {}
-func (StepFourHookFuncs) mustEmbedUnimplementedStepFourHooks()          {}
 
 // LoadStepFour calls h.Load, unless that is nil.
 func (h StepFourHookFuncs) LoadStepFour(ctx context.Context, rows StepFourRows) error {

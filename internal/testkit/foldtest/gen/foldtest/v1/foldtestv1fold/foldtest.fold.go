@@ -41,15 +41,15 @@ type (
 	RoutePrefix = runtime.Prefix[RouteKey]
 	// RouteOption configures the table for a program that uses package runtime directly.
 	RouteOption = runtime.TableOption
-	// RouteHooks is for WithRouteHooks; see also fold.Follow. Embed UnimplementedRouteHooks, or use RouteHookFuncs.
+	// RouteHooks is for WithRouteHooks; see also fold.Follow. Implement both methods, or use RouteHookFuncs.
 	RouteHooks interface {
 		LoadRoute(context.Context, RouteRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyRoute(context.Context, []RouteEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedRouteHooks()
 	}
 	// RouteHookFuncs implements RouteHooks with two functions. Either may be nil.
 	RouteHookFuncs runtime.Hooks[RouteKey, *foldtestv1.Route]
-	// UnimplementedRouteHooks implements RouteHooks with methods that do nothing.
+	// UnimplementedRouteHooks implements RouteHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadRoute, a restart skips the stored rows.
 	UnimplementedRouteHooks struct{}
 	// RouteMetaKey is the key "route.{tenant}.{domain}.meta" in bucket "test".
 	RouteMetaKey struct{ Tenant, Domain string }
@@ -79,15 +79,15 @@ type (
 	RouteMetaPrefix = runtime.Prefix[RouteMetaKey]
 	// RouteMetaOption configures the table for a program that uses package runtime directly.
 	RouteMetaOption = runtime.TableOption
-	// RouteMetaHooks is for WithRouteMetaHooks; see also fold.Follow. Embed UnimplementedRouteMetaHooks, or use RouteMetaHookFuncs.
+	// RouteMetaHooks is for WithRouteMetaHooks; see also fold.Follow. Implement both methods, or use RouteMetaHookFuncs.
 	RouteMetaHooks interface {
 		LoadRouteMeta(context.Context, RouteMetaRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyRouteMeta(context.Context, []RouteMetaEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedRouteMetaHooks()
 	}
 	// RouteMetaHookFuncs implements RouteMetaHooks with two functions. Either may be nil.
 	RouteMetaHookFuncs runtime.Hooks[RouteMetaKey, *foldtestv1.RouteMeta]
-	// UnimplementedRouteMetaHooks implements RouteMetaHooks with methods that do nothing.
+	// UnimplementedRouteMetaHooks implements RouteMetaHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadRouteMeta, a restart skips the stored rows.
 	UnimplementedRouteMetaHooks struct{}
 	// SettingsKey is the key "settings" in bucket "test".
 	SettingsKey struct{}
@@ -117,15 +117,15 @@ type (
 	SettingsPrefix = runtime.Prefix[SettingsKey]
 	// SettingsOption configures the table for a program that uses package runtime directly.
 	SettingsOption = runtime.TableOption
-	// SettingsHooks is for WithSettingsHooks; see also fold.Follow. Embed UnimplementedSettingsHooks, or use SettingsHookFuncs.
+	// SettingsHooks is for WithSettingsHooks; see also fold.Follow. Implement both methods, or use SettingsHookFuncs.
 	SettingsHooks interface {
 		LoadSettings(context.Context, SettingsRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplySettings(context.Context, []SettingsEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedSettingsHooks()
 	}
 	// SettingsHookFuncs implements SettingsHooks with two functions. Either may be nil.
 	SettingsHookFuncs runtime.Hooks[SettingsKey, *foldtestv1.Settings]
-	// UnimplementedSettingsHooks implements SettingsHooks with methods that do nothing.
+	// UnimplementedSettingsHooks implements SettingsHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadSettings, a restart skips the stored rows.
 	UnimplementedSettingsHooks struct{}
 	// SessionKey is the key "session.{region}.{id}" in bucket "test".
 	SessionKey struct {
@@ -158,15 +158,15 @@ type (
 	SessionPrefix = runtime.Prefix[SessionKey]
 	// SessionOption configures the table for a program that uses package runtime directly.
 	SessionOption = runtime.TableOption
-	// SessionHooks is for WithSessionHooks; see also fold.Follow. Embed UnimplementedSessionHooks, or use SessionHookFuncs.
+	// SessionHooks is for WithSessionHooks; see also fold.Follow. Implement both methods, or use SessionHookFuncs.
 	SessionHooks interface {
 		LoadSession(context.Context, SessionRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplySession(context.Context, []SessionEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedSessionHooks()
 	}
 	// SessionHookFuncs implements SessionHooks with two functions. Either may be nil.
 	SessionHookFuncs runtime.Hooks[SessionKey, *foldtestv1.Session]
-	// UnimplementedSessionHooks implements SessionHooks with methods that do nothing.
+	// UnimplementedSessionHooks implements SessionHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadSession, a restart skips the stored rows.
 	UnimplementedSessionHooks struct{}
 	// DroppedKey is the key "dropped.{id}" in bucket "test".
 	DroppedKey struct{ ID uint32 }
@@ -196,15 +196,15 @@ type (
 	DroppedPrefix = runtime.Prefix[DroppedKey]
 	// DroppedOption configures the table for a program that uses package runtime directly.
 	DroppedOption = runtime.TableOption
-	// DroppedHooks is for WithDroppedHooks; see also fold.Follow. Embed UnimplementedDroppedHooks, or use DroppedHookFuncs.
+	// DroppedHooks is for WithDroppedHooks; see also fold.Follow. Implement both methods, or use DroppedHookFuncs.
 	DroppedHooks interface {
 		LoadDropped(context.Context, DroppedRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyDropped(context.Context, []DroppedEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedDroppedHooks()
 	}
 	// DroppedHookFuncs implements DroppedHooks with two functions. Either may be nil.
 	DroppedHookFuncs runtime.Hooks[DroppedKey, *foldtestv1.Dropped]
-	// UnimplementedDroppedHooks implements DroppedHooks with methods that do nothing.
+	// UnimplementedDroppedHooks implements DroppedHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadDropped, a restart skips the stored rows.
 	UnimplementedDroppedHooks struct{}
 	// HaltedKey is the key "halted.{id}" in bucket "test".
 	HaltedKey struct{ ID string }
@@ -234,15 +234,15 @@ type (
 	HaltedPrefix = runtime.Prefix[HaltedKey]
 	// HaltedOption configures the table for a program that uses package runtime directly.
 	HaltedOption = runtime.TableOption
-	// HaltedHooks is for WithHaltedHooks; see also fold.Follow. Embed UnimplementedHaltedHooks, or use HaltedHookFuncs.
+	// HaltedHooks is for WithHaltedHooks; see also fold.Follow. Implement both methods, or use HaltedHookFuncs.
 	HaltedHooks interface {
 		LoadHalted(context.Context, HaltedRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyHalted(context.Context, []HaltedEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedHaltedHooks()
 	}
 	// HaltedHookFuncs implements HaltedHooks with two functions. Either may be nil.
 	HaltedHookFuncs runtime.Hooks[HaltedKey, *foldtestv1.Halted]
-	// UnimplementedHaltedHooks implements HaltedHooks with methods that do nothing.
+	// UnimplementedHaltedHooks implements HaltedHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadHalted, a restart skips the stored rows.
 	UnimplementedHaltedHooks struct{}
 	// DocKey is the key "doc.{path...}" in bucket "test".
 	DocKey struct{ Path string }
@@ -272,15 +272,15 @@ type (
 	DocPrefix = runtime.Prefix[DocKey]
 	// DocOption configures the table for a program that uses package runtime directly.
 	DocOption = runtime.TableOption
-	// DocHooks is for WithDocHooks; see also fold.Follow. Embed UnimplementedDocHooks, or use DocHookFuncs.
+	// DocHooks is for WithDocHooks; see also fold.Follow. Implement both methods, or use DocHookFuncs.
 	DocHooks interface {
 		LoadDoc(context.Context, DocRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyDoc(context.Context, []DocEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedDocHooks()
 	}
 	// DocHookFuncs implements DocHooks with two functions. Either may be nil.
 	DocHookFuncs runtime.Hooks[DocKey, *foldtestv1.Doc]
-	// UnimplementedDocHooks implements DocHooks with methods that do nothing.
+	// UnimplementedDocHooks implements DocHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadDoc, a restart skips the stored rows.
 	UnimplementedDocHooks struct{}
 	// UnsetKey is the key "unset.{id}" in bucket "test".
 	UnsetKey struct{ ID uint32 }
@@ -310,15 +310,15 @@ type (
 	UnsetPrefix = runtime.Prefix[UnsetKey]
 	// UnsetOption configures the table for a program that uses package runtime directly.
 	UnsetOption = runtime.TableOption
-	// UnsetHooks is for WithUnsetHooks; see also fold.Follow. Embed UnimplementedUnsetHooks, or use UnsetHookFuncs.
+	// UnsetHooks is for WithUnsetHooks; see also fold.Follow. Implement both methods, or use UnsetHookFuncs.
 	UnsetHooks interface {
 		LoadUnset(context.Context, UnsetRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyUnset(context.Context, []UnsetEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedUnsetHooks()
 	}
 	// UnsetHookFuncs implements UnsetHooks with two functions. Either may be nil.
 	UnsetHookFuncs runtime.Hooks[UnsetKey, *foldtestv1.Unset]
-	// UnimplementedUnsetHooks implements UnsetHooks with methods that do nothing.
+	// UnimplementedUnsetHooks implements UnsetHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadUnset, a restart skips the stored rows.
 	UnimplementedUnsetHooks struct{}
 	// ForeignKey is the key "foreign.{id}" in bucket "elsewhere".
 	ForeignKey struct{ ID string }
@@ -348,15 +348,15 @@ type (
 	ForeignPrefix = runtime.Prefix[ForeignKey]
 	// ForeignOption configures the table for a program that uses package runtime directly.
 	ForeignOption = runtime.TableOption
-	// ForeignHooks is for WithForeignHooks; see also fold.Follow. Embed UnimplementedForeignHooks, or use ForeignHookFuncs.
+	// ForeignHooks is for WithForeignHooks; see also fold.Follow. Implement both methods, or use ForeignHookFuncs.
 	ForeignHooks interface {
 		LoadForeign(context.Context, ForeignRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyForeign(context.Context, []ForeignEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedForeignHooks()
 	}
 	// ForeignHookFuncs implements ForeignHooks with two functions. Either may be nil.
 	ForeignHookFuncs runtime.Hooks[ForeignKey, *foldtestv1.Foreign]
-	// UnimplementedForeignHooks implements ForeignHooks with methods that do nothing.
+	// UnimplementedForeignHooks implements ForeignHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadForeign, a restart skips the stored rows.
 	UnimplementedForeignHooks struct{}
 	// OverlappingKey is the key "route.{a}.{b}" in bucket "test2".
 	OverlappingKey struct{ A, B string }
@@ -386,15 +386,15 @@ type (
 	OverlappingPrefix = runtime.Prefix[OverlappingKey]
 	// OverlappingOption configures the table for a program that uses package runtime directly.
 	OverlappingOption = runtime.TableOption
-	// OverlappingHooks is for WithOverlappingHooks; see also fold.Follow. Embed UnimplementedOverlappingHooks, or use OverlappingHookFuncs.
+	// OverlappingHooks is for WithOverlappingHooks; see also fold.Follow. Implement both methods, or use OverlappingHookFuncs.
 	OverlappingHooks interface {
 		LoadOverlapping(context.Context, OverlappingRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyOverlapping(context.Context, []OverlappingEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedOverlappingHooks()
 	}
 	// OverlappingHookFuncs implements OverlappingHooks with two functions. Either may be nil.
 	OverlappingHookFuncs runtime.Hooks[OverlappingKey, *foldtestv1.Overlapping]
-	// UnimplementedOverlappingHooks implements OverlappingHooks with methods that do nothing.
+	// UnimplementedOverlappingHooks implements OverlappingHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadOverlapping, a restart skips the stored rows.
 	UnimplementedOverlappingHooks struct{}
 )
 
@@ -576,9 +576,6 @@ func (UnimplementedRouteHooks) LoadRoute(context.Context, RouteRows) error { ret
 // ApplyRoute does nothing.
 func (UnimplementedRouteHooks) ApplyRoute(context.Context, []RouteEvent) error { return nil }
 
-func (UnimplementedRouteHooks) mustEmbedUnimplementedRouteHooks() {}
-func (RouteHookFuncs) mustEmbedUnimplementedRouteHooks()          {}
-
 // LoadRoute calls h.Load, unless that is nil.
 func (h RouteHookFuncs) LoadRoute(ctx context.Context, rows RouteRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -745,9 +742,6 @@ func (UnimplementedRouteMetaHooks) ApplyRouteMeta(context.Context, []RouteMetaEv
 	return nil
 }
 
-func (UnimplementedRouteMetaHooks) mustEmbedUnimplementedRouteMetaHooks() {}
-func (RouteMetaHookFuncs) mustEmbedUnimplementedRouteMetaHooks()          {}
-
 // LoadRouteMeta calls h.Load, unless that is nil.
 func (h RouteMetaHookFuncs) LoadRouteMeta(ctx context.Context, rows RouteMetaRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -904,9 +898,6 @@ func (UnimplementedSettingsHooks) LoadSettings(context.Context, SettingsRows) er
 
 // ApplySettings does nothing.
 func (UnimplementedSettingsHooks) ApplySettings(context.Context, []SettingsEvent) error { return nil }
-
-func (UnimplementedSettingsHooks) mustEmbedUnimplementedSettingsHooks() {}
-func (SettingsHookFuncs) mustEmbedUnimplementedSettingsHooks()          {}
 
 // LoadSettings calls h.Load, unless that is nil.
 func (h SettingsHookFuncs) LoadSettings(ctx context.Context, rows SettingsRows) error {
@@ -1068,9 +1059,6 @@ func (UnimplementedSessionHooks) LoadSession(context.Context, SessionRows) error
 // ApplySession does nothing.
 func (UnimplementedSessionHooks) ApplySession(context.Context, []SessionEvent) error { return nil }
 
-func (UnimplementedSessionHooks) mustEmbedUnimplementedSessionHooks() {}
-func (SessionHookFuncs) mustEmbedUnimplementedSessionHooks()          {}
-
 // LoadSession calls h.Load, unless that is nil.
 func (h SessionHookFuncs) LoadSession(ctx context.Context, rows SessionRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -1226,9 +1214,6 @@ func (UnimplementedDroppedHooks) LoadDropped(context.Context, DroppedRows) error
 // ApplyDropped does nothing.
 func (UnimplementedDroppedHooks) ApplyDropped(context.Context, []DroppedEvent) error { return nil }
 
-func (UnimplementedDroppedHooks) mustEmbedUnimplementedDroppedHooks() {}
-func (DroppedHookFuncs) mustEmbedUnimplementedDroppedHooks()          {}
-
 // LoadDropped calls h.Load, unless that is nil.
 func (h DroppedHookFuncs) LoadDropped(ctx context.Context, rows DroppedRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -1381,9 +1366,6 @@ func (UnimplementedHaltedHooks) LoadHalted(context.Context, HaltedRows) error { 
 
 // ApplyHalted does nothing.
 func (UnimplementedHaltedHooks) ApplyHalted(context.Context, []HaltedEvent) error { return nil }
-
-func (UnimplementedHaltedHooks) mustEmbedUnimplementedHaltedHooks() {}
-func (HaltedHookFuncs) mustEmbedUnimplementedHaltedHooks()          {}
 
 // LoadHalted calls h.Load, unless that is nil.
 func (h HaltedHookFuncs) LoadHalted(ctx context.Context, rows HaltedRows) error {
@@ -1544,9 +1526,6 @@ func (UnimplementedDocHooks) LoadDoc(context.Context, DocRows) error { return ni
 // ApplyDoc does nothing.
 func (UnimplementedDocHooks) ApplyDoc(context.Context, []DocEvent) error { return nil }
 
-func (UnimplementedDocHooks) mustEmbedUnimplementedDocHooks() {}
-func (DocHookFuncs) mustEmbedUnimplementedDocHooks()          {}
-
 // LoadDoc calls h.Load, unless that is nil.
 func (h DocHookFuncs) LoadDoc(ctx context.Context, rows DocRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -1700,9 +1679,6 @@ func (UnimplementedUnsetHooks) LoadUnset(context.Context, UnsetRows) error { ret
 
 // ApplyUnset does nothing.
 func (UnimplementedUnsetHooks) ApplyUnset(context.Context, []UnsetEvent) error { return nil }
-
-func (UnimplementedUnsetHooks) mustEmbedUnimplementedUnsetHooks() {}
-func (UnsetHookFuncs) mustEmbedUnimplementedUnsetHooks()          {}
 
 // LoadUnset calls h.Load, unless that is nil.
 func (h UnsetHookFuncs) LoadUnset(ctx context.Context, rows UnsetRows) error {
@@ -1858,9 +1834,6 @@ func (UnimplementedForeignHooks) LoadForeign(context.Context, ForeignRows) error
 
 // ApplyForeign does nothing.
 func (UnimplementedForeignHooks) ApplyForeign(context.Context, []ForeignEvent) error { return nil }
-
-func (UnimplementedForeignHooks) mustEmbedUnimplementedForeignHooks() {}
-func (ForeignHookFuncs) mustEmbedUnimplementedForeignHooks()          {}
 
 // LoadForeign calls h.Load, unless that is nil.
 func (h ForeignHookFuncs) LoadForeign(ctx context.Context, rows ForeignRows) error {
@@ -2029,9 +2002,6 @@ func (UnimplementedOverlappingHooks) LoadOverlapping(context.Context, Overlappin
 func (UnimplementedOverlappingHooks) ApplyOverlapping(context.Context, []OverlappingEvent) error {
 	return nil
 }
-
-func (UnimplementedOverlappingHooks) mustEmbedUnimplementedOverlappingHooks() {}
-func (OverlappingHookFuncs) mustEmbedUnimplementedOverlappingHooks()          {}
 
 // LoadOverlapping calls h.Load, unless that is nil.
 func (h OverlappingHookFuncs) LoadOverlapping(ctx context.Context, rows OverlappingRows) error {

@@ -41,15 +41,15 @@ type (
 	RoutePrefix = runtime.Prefix[RouteKey]
 	// RouteOption configures the table for a program that uses package runtime directly.
 	RouteOption = runtime.TableOption
-	// RouteHooks is for WithRouteHooks; see also fold.Follow. Embed UnimplementedRouteHooks, or use RouteHookFuncs.
+	// RouteHooks is for WithRouteHooks; see also fold.Follow. Implement both methods, or use RouteHookFuncs.
 	RouteHooks interface {
 		LoadRoute(context.Context, RouteRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyRoute(context.Context, []RouteEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedRouteHooks()
 	}
 	// RouteHookFuncs implements RouteHooks with two functions. Either may be nil.
 	RouteHookFuncs runtime.Hooks[RouteKey, *foldtestv2.Route]
-	// UnimplementedRouteHooks implements RouteHooks with methods that do nothing.
+	// UnimplementedRouteHooks implements RouteHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadRoute, a restart skips the stored rows.
 	UnimplementedRouteHooks struct{}
 )
 
@@ -198,9 +198,6 @@ func (UnimplementedRouteHooks) LoadRoute(context.Context, RouteRows) error { ret
 
 // ApplyRoute does nothing.
 func (UnimplementedRouteHooks) ApplyRoute(context.Context, []RouteEvent) error { return nil }
-
-func (UnimplementedRouteHooks) mustEmbedUnimplementedRouteHooks() {}
-func (RouteHookFuncs) mustEmbedUnimplementedRouteHooks()          {}
 
 // LoadRoute calls h.Load, unless that is nil.
 func (h RouteHookFuncs) LoadRoute(ctx context.Context, rows RouteRows) error {

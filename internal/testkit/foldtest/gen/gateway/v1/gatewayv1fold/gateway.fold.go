@@ -41,15 +41,15 @@ type (
 	RulePrefix = runtime.Prefix[RuleKey]
 	// RuleOption configures the table for a program that uses package runtime directly.
 	RuleOption = runtime.TableOption
-	// RuleHooks is for WithRuleHooks; see also fold.Follow. Embed UnimplementedRuleHooks, or use RuleHookFuncs.
+	// RuleHooks is for WithRuleHooks; see also fold.Follow. Implement both methods, or use RuleHookFuncs.
 	RuleHooks interface {
 		LoadRule(context.Context, RuleRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyRule(context.Context, []RuleEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedRuleHooks()
 	}
 	// RuleHookFuncs implements RuleHooks with two functions. Either may be nil.
 	RuleHookFuncs runtime.Hooks[RuleKey, *gatewayv1.Rule]
-	// UnimplementedRuleHooks implements RuleHooks with methods that do nothing.
+	// UnimplementedRuleHooks implements RuleHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadRule, a restart skips the stored rows.
 	UnimplementedRuleHooks struct{}
 	// TunnelKey is the key "tunnels.{service}.{node}" in bucket "registry".
 	TunnelKey struct{ Service, Node string }
@@ -79,15 +79,15 @@ type (
 	TunnelPrefix = runtime.Prefix[TunnelKey]
 	// TunnelOption configures the table for a program that uses package runtime directly.
 	TunnelOption = runtime.TableOption
-	// TunnelHooks is for WithTunnelHooks; see also fold.Follow. Embed UnimplementedTunnelHooks, or use TunnelHookFuncs.
+	// TunnelHooks is for WithTunnelHooks; see also fold.Follow. Implement both methods, or use TunnelHookFuncs.
 	TunnelHooks interface {
 		LoadTunnel(context.Context, TunnelRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyTunnel(context.Context, []TunnelEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedTunnelHooks()
 	}
 	// TunnelHookFuncs implements TunnelHooks with two functions. Either may be nil.
 	TunnelHookFuncs runtime.Hooks[TunnelKey, *gatewayv1.Tunnel]
-	// UnimplementedTunnelHooks implements TunnelHooks with methods that do nothing.
+	// UnimplementedTunnelHooks implements TunnelHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadTunnel, a restart skips the stored rows.
 	UnimplementedTunnelHooks struct{}
 	// ClaimKey is the key "claim.{host}" in bucket "names".
 	ClaimKey struct{ Host string }
@@ -117,15 +117,15 @@ type (
 	ClaimPrefix = runtime.Prefix[ClaimKey]
 	// ClaimOption configures the table for a program that uses package runtime directly.
 	ClaimOption = runtime.TableOption
-	// ClaimHooks is for WithClaimHooks; see also fold.Follow. Embed UnimplementedClaimHooks, or use ClaimHookFuncs.
+	// ClaimHooks is for WithClaimHooks; see also fold.Follow. Implement both methods, or use ClaimHookFuncs.
 	ClaimHooks interface {
 		LoadClaim(context.Context, ClaimRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyClaim(context.Context, []ClaimEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedClaimHooks()
 	}
 	// ClaimHookFuncs implements ClaimHooks with two functions. Either may be nil.
 	ClaimHookFuncs runtime.Hooks[ClaimKey, *gatewayv1.Claim]
-	// UnimplementedClaimHooks implements ClaimHooks with methods that do nothing.
+	// UnimplementedClaimHooks implements ClaimHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadClaim, a restart skips the stored rows.
 	UnimplementedClaimHooks struct{}
 )
 
@@ -286,9 +286,6 @@ func (UnimplementedRuleHooks) LoadRule(context.Context, RuleRows) error { return
 // ApplyRule does nothing.
 func (UnimplementedRuleHooks) ApplyRule(context.Context, []RuleEvent) error { return nil }
 
-func (UnimplementedRuleHooks) mustEmbedUnimplementedRuleHooks() {}
-func (RuleHookFuncs) mustEmbedUnimplementedRuleHooks()          {}
-
 // LoadRule calls h.Load, unless that is nil.
 func (h RuleHookFuncs) LoadRule(ctx context.Context, rows RuleRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -447,9 +444,6 @@ func (UnimplementedTunnelHooks) LoadTunnel(context.Context, TunnelRows) error { 
 // ApplyTunnel does nothing.
 func (UnimplementedTunnelHooks) ApplyTunnel(context.Context, []TunnelEvent) error { return nil }
 
-func (UnimplementedTunnelHooks) mustEmbedUnimplementedTunnelHooks() {}
-func (TunnelHookFuncs) mustEmbedUnimplementedTunnelHooks()          {}
-
 // LoadTunnel calls h.Load, unless that is nil.
 func (h TunnelHookFuncs) LoadTunnel(ctx context.Context, rows TunnelRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -602,9 +596,6 @@ func (UnimplementedClaimHooks) LoadClaim(context.Context, ClaimRows) error { ret
 
 // ApplyClaim does nothing.
 func (UnimplementedClaimHooks) ApplyClaim(context.Context, []ClaimEvent) error { return nil }
-
-func (UnimplementedClaimHooks) mustEmbedUnimplementedClaimHooks() {}
-func (ClaimHookFuncs) mustEmbedUnimplementedClaimHooks()          {}
 
 // LoadClaim calls h.Load, unless that is nil.
 func (h ClaimHookFuncs) LoadClaim(ctx context.Context, rows ClaimRows) error {

@@ -40,15 +40,15 @@ type (
 	RouteOnePrefix = runtime.Prefix[RouteOneKey]
 	// RouteOneOption configures the table for a program that uses package runtime directly.
 	RouteOneOption = runtime.TableOption
-	// RouteOneHooks is for WithRouteOneHooks; see also fold.Follow. Embed UnimplementedRouteOneHooks, or use RouteOneHookFuncs.
+	// RouteOneHooks is for WithRouteOneHooks; see also fold.Follow. Implement both methods, or use RouteOneHookFuncs.
 	RouteOneHooks interface {
 		LoadRouteOne(context.Context, RouteOneRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyRouteOne(context.Context, []RouteOneEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedRouteOneHooks()
 	}
 	// RouteOneHookFuncs implements RouteOneHooks with two functions. Either may be nil.
 	RouteOneHookFuncs runtime.Hooks[RouteOneKey, *indexedv1.RouteOne]
-	// UnimplementedRouteOneHooks implements RouteOneHooks with methods that do nothing.
+	// UnimplementedRouteOneHooks implements RouteOneHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadRouteOne, a restart skips the stored rows.
 	UnimplementedRouteOneHooks struct{}
 	// RouteThreeKey is the key "route.{tenant}.{domain}" in bucket "three".
 	RouteThreeKey struct{ Tenant, Domain string }
@@ -77,15 +77,15 @@ type (
 	RouteThreePrefix = runtime.Prefix[RouteThreeKey]
 	// RouteThreeOption configures the table for a program that uses package runtime directly.
 	RouteThreeOption = runtime.TableOption
-	// RouteThreeHooks is for WithRouteThreeHooks; see also fold.Follow. Embed UnimplementedRouteThreeHooks, or use RouteThreeHookFuncs.
+	// RouteThreeHooks is for WithRouteThreeHooks; see also fold.Follow. Implement both methods, or use RouteThreeHookFuncs.
 	RouteThreeHooks interface {
 		LoadRouteThree(context.Context, RouteThreeRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyRouteThree(context.Context, []RouteThreeEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedRouteThreeHooks()
 	}
 	// RouteThreeHookFuncs implements RouteThreeHooks with two functions. Either may be nil.
 	RouteThreeHookFuncs runtime.Hooks[RouteThreeKey, *indexedv1.RouteThree]
-	// UnimplementedRouteThreeHooks implements RouteThreeHooks with methods that do nothing.
+	// UnimplementedRouteThreeHooks implements RouteThreeHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadRouteThree, a restart skips the stored rows.
 	UnimplementedRouteThreeHooks struct{}
 )
 
@@ -263,9 +263,6 @@ func (UnimplementedRouteOneHooks) LoadRouteOne(context.Context, RouteOneRows) er
 
 // ApplyRouteOne does nothing.
 func (UnimplementedRouteOneHooks) ApplyRouteOne(context.Context, []RouteOneEvent) error { return nil }
-
-func (UnimplementedRouteOneHooks) mustEmbedUnimplementedRouteOneHooks() {}
-func (RouteOneHookFuncs) mustEmbedUnimplementedRouteOneHooks()          {}
 
 // LoadRouteOne calls h.Load, unless that is nil.
 func (h RouteOneHookFuncs) LoadRouteOne(ctx context.Context, rows RouteOneRows) error {
@@ -491,9 +488,6 @@ func (UnimplementedRouteThreeHooks) LoadRouteThree(context.Context, RouteThreeRo
 func (UnimplementedRouteThreeHooks) ApplyRouteThree(context.Context, []RouteThreeEvent) error {
 	return nil
 }
-
-func (UnimplementedRouteThreeHooks) mustEmbedUnimplementedRouteThreeHooks() {}
-func (RouteThreeHookFuncs) mustEmbedUnimplementedRouteThreeHooks()          {}
 
 // LoadRouteThree calls h.Load, unless that is nil.
 func (h RouteThreeHookFuncs) LoadRouteThree(ctx context.Context, rows RouteThreeRows) error {

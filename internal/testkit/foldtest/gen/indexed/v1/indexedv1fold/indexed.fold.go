@@ -41,15 +41,15 @@ type (
 	HostPrefix = runtime.Prefix[HostKey]
 	// HostOption configures the table for a program that uses package runtime directly.
 	HostOption = runtime.TableOption
-	// HostHooks is for WithHostHooks; see also fold.Follow. Embed UnimplementedHostHooks, or use HostHookFuncs.
+	// HostHooks is for WithHostHooks; see also fold.Follow. Implement both methods, or use HostHookFuncs.
 	HostHooks interface {
 		LoadHost(context.Context, HostRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyHost(context.Context, []HostEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedHostHooks()
 	}
 	// HostHookFuncs implements HostHooks with two functions. Either may be nil.
 	HostHookFuncs runtime.Hooks[HostKey, *indexedv1.Host]
-	// UnimplementedHostHooks implements HostHooks with methods that do nothing.
+	// UnimplementedHostHooks implements HostHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadHost, a restart skips the stored rows.
 	UnimplementedHostHooks struct{}
 	// HostNoteKey is the key "host.{region}.{name}.note" in bucket "test".
 	HostNoteKey struct{ Region, Name string }
@@ -79,15 +79,15 @@ type (
 	HostNotePrefix = runtime.Prefix[HostNoteKey]
 	// HostNoteOption configures the table for a program that uses package runtime directly.
 	HostNoteOption = runtime.TableOption
-	// HostNoteHooks is for WithHostNoteHooks; see also fold.Follow. Embed UnimplementedHostNoteHooks, or use HostNoteHookFuncs.
+	// HostNoteHooks is for WithHostNoteHooks; see also fold.Follow. Implement both methods, or use HostNoteHookFuncs.
 	HostNoteHooks interface {
 		LoadHostNote(context.Context, HostNoteRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyHostNote(context.Context, []HostNoteEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedHostNoteHooks()
 	}
 	// HostNoteHookFuncs implements HostNoteHooks with two functions. Either may be nil.
 	HostNoteHookFuncs runtime.Hooks[HostNoteKey, *indexedv1.HostNote]
-	// UnimplementedHostNoteHooks implements HostNoteHooks with methods that do nothing.
+	// UnimplementedHostNoteHooks implements HostNoteHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadHostNote, a restart skips the stored rows.
 	UnimplementedHostNoteHooks struct{}
 	// TaggedKey is the key "tagged.{id}" in bucket "test".
 	TaggedKey struct{ ID uint32 }
@@ -117,15 +117,15 @@ type (
 	TaggedPrefix = runtime.Prefix[TaggedKey]
 	// TaggedOption configures the table for a program that uses package runtime directly.
 	TaggedOption = runtime.TableOption
-	// TaggedHooks is for WithTaggedHooks; see also fold.Follow. Embed UnimplementedTaggedHooks, or use TaggedHookFuncs.
+	// TaggedHooks is for WithTaggedHooks; see also fold.Follow. Implement both methods, or use TaggedHookFuncs.
 	TaggedHooks interface {
 		LoadTagged(context.Context, TaggedRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyTagged(context.Context, []TaggedEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedTaggedHooks()
 	}
 	// TaggedHookFuncs implements TaggedHooks with two functions. Either may be nil.
 	TaggedHookFuncs runtime.Hooks[TaggedKey, *indexedv1.Tagged]
-	// UnimplementedTaggedHooks implements TaggedHooks with methods that do nothing.
+	// UnimplementedTaggedHooks implements TaggedHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadTagged, a restart skips the stored rows.
 	UnimplementedTaggedHooks struct{}
 	// LeaseKey is the key "lease.{spec.zone}.{id}.{at}" in bucket "test".
 	LeaseKey struct {
@@ -159,15 +159,15 @@ type (
 	LeasePrefix = runtime.Prefix[LeaseKey]
 	// LeaseOption configures the table for a program that uses package runtime directly.
 	LeaseOption = runtime.TableOption
-	// LeaseHooks is for WithLeaseHooks; see also fold.Follow. Embed UnimplementedLeaseHooks, or use LeaseHookFuncs.
+	// LeaseHooks is for WithLeaseHooks; see also fold.Follow. Implement both methods, or use LeaseHookFuncs.
 	LeaseHooks interface {
 		LoadLease(context.Context, LeaseRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyLease(context.Context, []LeaseEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedLeaseHooks()
 	}
 	// LeaseHookFuncs implements LeaseHooks with two functions. Either may be nil.
 	LeaseHookFuncs runtime.Hooks[LeaseKey, *indexedv1.Lease]
-	// UnimplementedLeaseHooks implements LeaseHooks with methods that do nothing.
+	// UnimplementedLeaseHooks implements LeaseHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadLease, a restart skips the stored rows.
 	UnimplementedLeaseHooks struct{}
 	// ModeKey is the key "mode" in bucket "test".
 	ModeKey struct{}
@@ -197,15 +197,15 @@ type (
 	ModePrefix = runtime.Prefix[ModeKey]
 	// ModeOption configures the table for a program that uses package runtime directly.
 	ModeOption = runtime.TableOption
-	// ModeHooks is for WithModeHooks; see also fold.Follow. Embed UnimplementedModeHooks, or use ModeHookFuncs.
+	// ModeHooks is for WithModeHooks; see also fold.Follow. Implement both methods, or use ModeHookFuncs.
 	ModeHooks interface {
 		LoadMode(context.Context, ModeRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyMode(context.Context, []ModeEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedModeHooks()
 	}
 	// ModeHookFuncs implements ModeHooks with two functions. Either may be nil.
 	ModeHookFuncs runtime.Hooks[ModeKey, *indexedv1.Mode]
-	// UnimplementedModeHooks implements ModeHooks with methods that do nothing.
+	// UnimplementedModeHooks implements ModeHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadMode, a restart skips the stored rows.
 	UnimplementedModeHooks struct{}
 	// PlainKey is the key "plain.{id}" in bucket "test".
 	PlainKey struct{ ID uint32 }
@@ -235,15 +235,15 @@ type (
 	PlainPrefix = runtime.Prefix[PlainKey]
 	// PlainOption configures the table for a program that uses package runtime directly.
 	PlainOption = runtime.TableOption
-	// PlainHooks is for WithPlainHooks; see also fold.Follow. Embed UnimplementedPlainHooks, or use PlainHookFuncs.
+	// PlainHooks is for WithPlainHooks; see also fold.Follow. Implement both methods, or use PlainHookFuncs.
 	PlainHooks interface {
 		LoadPlain(context.Context, PlainRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyPlain(context.Context, []PlainEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedPlainHooks()
 	}
 	// PlainHookFuncs implements PlainHooks with two functions. Either may be nil.
 	PlainHookFuncs runtime.Hooks[PlainKey, *indexedv1.Plain]
-	// UnimplementedPlainHooks implements PlainHooks with methods that do nothing.
+	// UnimplementedPlainHooks implements PlainHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadPlain, a restart skips the stored rows.
 	UnimplementedPlainHooks struct{}
 	// DocKey is the key "record.{id}" in bucket "test".
 	DocKey struct{ ID string }
@@ -273,15 +273,15 @@ type (
 	DocPrefix = runtime.Prefix[DocKey]
 	// DocOption configures the table for a program that uses package runtime directly.
 	DocOption = runtime.TableOption
-	// DocHooks is for WithDocHooks; see also fold.Follow. Embed UnimplementedDocHooks, or use DocHookFuncs.
+	// DocHooks is for WithDocHooks; see also fold.Follow. Implement both methods, or use DocHookFuncs.
 	DocHooks interface {
 		LoadDoc(context.Context, DocRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyDoc(context.Context, []DocEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedDocHooks()
 	}
 	// DocHookFuncs implements DocHooks with two functions. Either may be nil.
 	DocHookFuncs runtime.Hooks[DocKey, *indexedv1.Doc]
-	// UnimplementedDocHooks implements DocHooks with methods that do nothing.
+	// UnimplementedDocHooks implements DocHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadDoc, a restart skips the stored rows.
 	UnimplementedDocHooks struct{}
 	// BlobKey is the key "blob.{id}" in bucket "test".
 	BlobKey struct{ ID string }
@@ -311,15 +311,15 @@ type (
 	BlobPrefix = runtime.Prefix[BlobKey]
 	// BlobOption configures the table for a program that uses package runtime directly.
 	BlobOption = runtime.TableOption
-	// BlobHooks is for WithBlobHooks; see also fold.Follow. Embed UnimplementedBlobHooks, or use BlobHookFuncs.
+	// BlobHooks is for WithBlobHooks; see also fold.Follow. Implement both methods, or use BlobHookFuncs.
 	BlobHooks interface {
 		LoadBlob(context.Context, BlobRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyBlob(context.Context, []BlobEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedBlobHooks()
 	}
 	// BlobHookFuncs implements BlobHooks with two functions. Either may be nil.
 	BlobHookFuncs runtime.Hooks[BlobKey, *indexedv1.Blob]
-	// UnimplementedBlobHooks implements BlobHooks with methods that do nothing.
+	// UnimplementedBlobHooks implements BlobHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadBlob, a restart skips the stored rows.
 	UnimplementedBlobHooks struct{}
 )
 
@@ -610,9 +610,6 @@ func (UnimplementedHostHooks) LoadHost(context.Context, HostRows) error { return
 // ApplyHost does nothing.
 func (UnimplementedHostHooks) ApplyHost(context.Context, []HostEvent) error { return nil }
 
-func (UnimplementedHostHooks) mustEmbedUnimplementedHostHooks() {}
-func (HostHookFuncs) mustEmbedUnimplementedHostHooks()          {}
-
 // LoadHost calls h.Load, unless that is nil.
 func (h HostHookFuncs) LoadHost(ctx context.Context, rows HostRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -791,9 +788,6 @@ func (UnimplementedHostNoteHooks) LoadHostNote(context.Context, HostNoteRows) er
 
 // ApplyHostNote does nothing.
 func (UnimplementedHostNoteHooks) ApplyHostNote(context.Context, []HostNoteEvent) error { return nil }
-
-func (UnimplementedHostNoteHooks) mustEmbedUnimplementedHostNoteHooks() {}
-func (HostNoteHookFuncs) mustEmbedUnimplementedHostNoteHooks()          {}
 
 // LoadHostNote calls h.Load, unless that is nil.
 func (h HostNoteHookFuncs) LoadHostNote(ctx context.Context, rows HostNoteRows) error {
@@ -987,9 +981,6 @@ func (UnimplementedTaggedHooks) LoadTagged(context.Context, TaggedRows) error { 
 
 // ApplyTagged does nothing.
 func (UnimplementedTaggedHooks) ApplyTagged(context.Context, []TaggedEvent) error { return nil }
-
-func (UnimplementedTaggedHooks) mustEmbedUnimplementedTaggedHooks() {}
-func (TaggedHookFuncs) mustEmbedUnimplementedTaggedHooks()          {}
 
 // LoadTagged calls h.Load, unless that is nil.
 func (h TaggedHookFuncs) LoadTagged(ctx context.Context, rows TaggedRows) error {
@@ -1216,9 +1207,6 @@ func (UnimplementedLeaseHooks) LoadLease(context.Context, LeaseRows) error { ret
 // ApplyLease does nothing.
 func (UnimplementedLeaseHooks) ApplyLease(context.Context, []LeaseEvent) error { return nil }
 
-func (UnimplementedLeaseHooks) mustEmbedUnimplementedLeaseHooks() {}
-func (LeaseHookFuncs) mustEmbedUnimplementedLeaseHooks()          {}
-
 // LoadLease calls h.Load, unless that is nil.
 func (h LeaseHookFuncs) LoadLease(ctx context.Context, rows LeaseRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -1391,9 +1379,6 @@ func (UnimplementedModeHooks) LoadMode(context.Context, ModeRows) error { return
 // ApplyMode does nothing.
 func (UnimplementedModeHooks) ApplyMode(context.Context, []ModeEvent) error { return nil }
 
-func (UnimplementedModeHooks) mustEmbedUnimplementedModeHooks() {}
-func (ModeHookFuncs) mustEmbedUnimplementedModeHooks()          {}
-
 // LoadMode calls h.Load, unless that is nil.
 func (h ModeHookFuncs) LoadMode(ctx context.Context, rows ModeRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -1546,9 +1531,6 @@ func (UnimplementedPlainHooks) LoadPlain(context.Context, PlainRows) error { ret
 
 // ApplyPlain does nothing.
 func (UnimplementedPlainHooks) ApplyPlain(context.Context, []PlainEvent) error { return nil }
-
-func (UnimplementedPlainHooks) mustEmbedUnimplementedPlainHooks() {}
-func (PlainHookFuncs) mustEmbedUnimplementedPlainHooks()          {}
 
 // LoadPlain calls h.Load, unless that is nil.
 func (h PlainHookFuncs) LoadPlain(ctx context.Context, rows PlainRows) error {
@@ -1739,9 +1721,6 @@ func (UnimplementedDocHooks) LoadDoc(context.Context, DocRows) error { return ni
 // ApplyDoc does nothing.
 func (UnimplementedDocHooks) ApplyDoc(context.Context, []DocEvent) error { return nil }
 
-func (UnimplementedDocHooks) mustEmbedUnimplementedDocHooks() {}
-func (DocHookFuncs) mustEmbedUnimplementedDocHooks()          {}
-
 // LoadDoc calls h.Load, unless that is nil.
 func (h DocHookFuncs) LoadDoc(ctx context.Context, rows DocRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -1902,9 +1881,6 @@ func (UnimplementedBlobHooks) LoadBlob(context.Context, BlobRows) error { return
 
 // ApplyBlob does nothing.
 func (UnimplementedBlobHooks) ApplyBlob(context.Context, []BlobEvent) error { return nil }
-
-func (UnimplementedBlobHooks) mustEmbedUnimplementedBlobHooks() {}
-func (BlobHookFuncs) mustEmbedUnimplementedBlobHooks()          {}
 
 // LoadBlob calls h.Load, unless that is nil.
 func (h BlobHookFuncs) LoadBlob(ctx context.Context, rows BlobRows) error {

@@ -41,15 +41,15 @@ type (
 	LegacyPrefix = runtime.Prefix[LegacyKey]
 	// LegacyOption configures the table for a program that uses package runtime directly.
 	LegacyOption = runtime.TableOption
-	// LegacyHooks is for WithLegacyHooks; see also fold.Follow. Embed UnimplementedLegacyHooks, or use LegacyHookFuncs.
+	// LegacyHooks is for WithLegacyHooks; see also fold.Follow. Implement both methods, or use LegacyHookFuncs.
 	LegacyHooks interface {
 		LoadLegacy(context.Context, LegacyRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyLegacy(context.Context, []LegacyEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedLegacyHooks()
 	}
 	// LegacyHookFuncs implements LegacyHooks with two functions. Either may be nil.
 	LegacyHookFuncs runtime.Hooks[LegacyKey, *indexedv1.Legacy]
-	// UnimplementedLegacyHooks implements LegacyHooks with methods that do nothing.
+	// UnimplementedLegacyHooks implements LegacyHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadLegacy, a restart skips the stored rows.
 	UnimplementedLegacyHooks struct{}
 )
 
@@ -251,9 +251,6 @@ func (UnimplementedLegacyHooks) LoadLegacy(context.Context, LegacyRows) error { 
 
 // ApplyLegacy does nothing.
 func (UnimplementedLegacyHooks) ApplyLegacy(context.Context, []LegacyEvent) error { return nil }
-
-func (UnimplementedLegacyHooks) mustEmbedUnimplementedLegacyHooks() {}
-func (LegacyHookFuncs) mustEmbedUnimplementedLegacyHooks()          {}
 
 // LoadLegacy calls h.Load, unless that is nil.
 func (h LegacyHookFuncs) LoadLegacy(ctx context.Context, rows LegacyRows) error {

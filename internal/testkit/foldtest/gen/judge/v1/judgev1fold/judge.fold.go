@@ -41,15 +41,15 @@ type (
 	TextsPrefix = runtime.Prefix[TextsKey]
 	// TextsOption configures the table for a program that uses package runtime directly.
 	TextsOption = runtime.TableOption
-	// TextsHooks is for WithTextsHooks; see also fold.Follow. Embed UnimplementedTextsHooks, or use TextsHookFuncs.
+	// TextsHooks is for WithTextsHooks; see also fold.Follow. Implement both methods, or use TextsHookFuncs.
 	TextsHooks interface {
 		LoadTexts(context.Context, TextsRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyTexts(context.Context, []TextsEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedTextsHooks()
 	}
 	// TextsHookFuncs implements TextsHooks with two functions. Either may be nil.
 	TextsHookFuncs runtime.Hooks[TextsKey, *judgev1.Texts]
-	// UnimplementedTextsHooks implements TextsHooks with methods that do nothing.
+	// UnimplementedTextsHooks implements TextsHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadTexts, a restart skips the stored rows.
 	UnimplementedTextsHooks struct{}
 	// FilledTextsKey is the key "filled.{esc}.{verbatim}.{hex}.{bin}.{raw}.{tail...}" in bucket "test".
 	FilledTextsKey struct{ Esc, Verbatim, Hex, Bin, Raw, Tail string }
@@ -79,15 +79,15 @@ type (
 	FilledTextsPrefix = runtime.Prefix[FilledTextsKey]
 	// FilledTextsOption configures the table for a program that uses package runtime directly.
 	FilledTextsOption = runtime.TableOption
-	// FilledTextsHooks is for WithFilledTextsHooks; see also fold.Follow. Embed UnimplementedFilledTextsHooks, or use FilledTextsHookFuncs.
+	// FilledTextsHooks is for WithFilledTextsHooks; see also fold.Follow. Implement both methods, or use FilledTextsHookFuncs.
 	FilledTextsHooks interface {
 		LoadFilledTexts(context.Context, FilledTextsRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyFilledTexts(context.Context, []FilledTextsEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedFilledTextsHooks()
 	}
 	// FilledTextsHookFuncs implements FilledTextsHooks with two functions. Either may be nil.
 	FilledTextsHookFuncs runtime.Hooks[FilledTextsKey, *judgev1.FilledTexts]
-	// UnimplementedFilledTextsHooks implements FilledTextsHooks with methods that do nothing.
+	// UnimplementedFilledTextsHooks implements FilledTextsHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadFilledTexts, a restart skips the stored rows.
 	UnimplementedFilledTextsHooks struct{}
 	// FilledHexKey is the key "fillhex.{hex}" in bucket "test".
 	FilledHexKey struct{ Hex string }
@@ -117,15 +117,15 @@ type (
 	FilledHexPrefix = runtime.Prefix[FilledHexKey]
 	// FilledHexOption configures the table for a program that uses package runtime directly.
 	FilledHexOption = runtime.TableOption
-	// FilledHexHooks is for WithFilledHexHooks; see also fold.Follow. Embed UnimplementedFilledHexHooks, or use FilledHexHookFuncs.
+	// FilledHexHooks is for WithFilledHexHooks; see also fold.Follow. Implement both methods, or use FilledHexHookFuncs.
 	FilledHexHooks interface {
 		LoadFilledHex(context.Context, FilledHexRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyFilledHex(context.Context, []FilledHexEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedFilledHexHooks()
 	}
 	// FilledHexHookFuncs implements FilledHexHooks with two functions. Either may be nil.
 	FilledHexHookFuncs runtime.Hooks[FilledHexKey, *judgev1.FilledHex]
-	// UnimplementedFilledHexHooks implements FilledHexHooks with methods that do nothing.
+	// UnimplementedFilledHexHooks implements FilledHexHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadFilledHex, a restart skips the stored rows.
 	UnimplementedFilledHexHooks struct{}
 	// NumbersKey is the key "numbers.{on}.{mode}.{i32}.{s64}.{u64}.{h32}.{h64}.{hmode}" in bucket "test".
 	NumbersKey struct {
@@ -164,15 +164,15 @@ type (
 	NumbersPrefix = runtime.Prefix[NumbersKey]
 	// NumbersOption configures the table for a program that uses package runtime directly.
 	NumbersOption = runtime.TableOption
-	// NumbersHooks is for WithNumbersHooks; see also fold.Follow. Embed UnimplementedNumbersHooks, or use NumbersHookFuncs.
+	// NumbersHooks is for WithNumbersHooks; see also fold.Follow. Implement both methods, or use NumbersHookFuncs.
 	NumbersHooks interface {
 		LoadNumbers(context.Context, NumbersRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyNumbers(context.Context, []NumbersEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedNumbersHooks()
 	}
 	// NumbersHookFuncs implements NumbersHooks with two functions. Either may be nil.
 	NumbersHookFuncs runtime.Hooks[NumbersKey, *judgev1.Numbers]
-	// UnimplementedNumbersHooks implements NumbersHooks with methods that do nothing.
+	// UnimplementedNumbersHooks implements NumbersHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadNumbers, a restart skips the stored rows.
 	UnimplementedNumbersHooks struct{}
 )
 
@@ -373,9 +373,6 @@ func (UnimplementedTextsHooks) LoadTexts(context.Context, TextsRows) error { ret
 
 // ApplyTexts does nothing.
 func (UnimplementedTextsHooks) ApplyTexts(context.Context, []TextsEvent) error { return nil }
-
-func (UnimplementedTextsHooks) mustEmbedUnimplementedTextsHooks() {}
-func (TextsHookFuncs) mustEmbedUnimplementedTextsHooks()          {}
 
 // LoadTexts calls h.Load, unless that is nil.
 func (h TextsHookFuncs) LoadTexts(ctx context.Context, rows TextsRows) error {
@@ -582,9 +579,6 @@ func (UnimplementedFilledTextsHooks) ApplyFilledTexts(context.Context, []FilledT
 	return nil
 }
 
-func (UnimplementedFilledTextsHooks) mustEmbedUnimplementedFilledTextsHooks() {}
-func (FilledTextsHookFuncs) mustEmbedUnimplementedFilledTextsHooks()          {}
-
 // LoadFilledTexts calls h.Load, unless that is nil.
 func (h FilledTextsHookFuncs) LoadFilledTexts(ctx context.Context, rows FilledTextsRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -743,9 +737,6 @@ func (UnimplementedFilledHexHooks) LoadFilledHex(context.Context, FilledHexRows)
 func (UnimplementedFilledHexHooks) ApplyFilledHex(context.Context, []FilledHexEvent) error {
 	return nil
 }
-
-func (UnimplementedFilledHexHooks) mustEmbedUnimplementedFilledHexHooks() {}
-func (FilledHexHookFuncs) mustEmbedUnimplementedFilledHexHooks()          {}
 
 // LoadFilledHex calls h.Load, unless that is nil.
 func (h FilledHexHookFuncs) LoadFilledHex(ctx context.Context, rows FilledHexRows) error {
@@ -941,9 +932,6 @@ func (UnimplementedNumbersHooks) LoadNumbers(context.Context, NumbersRows) error
 
 // ApplyNumbers does nothing.
 func (UnimplementedNumbersHooks) ApplyNumbers(context.Context, []NumbersEvent) error { return nil }
-
-func (UnimplementedNumbersHooks) mustEmbedUnimplementedNumbersHooks() {}
-func (NumbersHookFuncs) mustEmbedUnimplementedNumbersHooks()          {}
 
 // LoadNumbers calls h.Load, unless that is nil.
 func (h NumbersHookFuncs) LoadNumbers(ctx context.Context, rows NumbersRows) error {

@@ -45,15 +45,15 @@ type (
 	TimesPrefix = runtime.Prefix[TimesKey]
 	// TimesOption configures the table for a program that uses package runtime directly.
 	TimesOption = runtime.TableOption
-	// TimesHooks is for WithTimesHooks; see also fold.Follow. Embed UnimplementedTimesHooks, or use TimesHookFuncs.
+	// TimesHooks is for WithTimesHooks; see also fold.Follow. Implement both methods, or use TimesHookFuncs.
 	TimesHooks interface {
 		LoadTimes(context.Context, TimesRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyTimes(context.Context, []TimesEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedTimesHooks()
 	}
 	// TimesHookFuncs implements TimesHooks with two functions. Either may be nil.
 	TimesHookFuncs runtime.Hooks[TimesKey, *judgev1.Times]
-	// UnimplementedTimesHooks implements TimesHooks with methods that do nothing.
+	// UnimplementedTimesHooks implements TimesHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadTimes, a restart skips the stored rows.
 	UnimplementedTimesHooks struct{}
 	// UuidsKey is the key "uuids.{uuid_text}.{uuid_bytes}" in bucket "test".
 	UuidsKey struct{ UUIDText, UUIDBytes [16]byte }
@@ -83,15 +83,15 @@ type (
 	UuidsPrefix = runtime.Prefix[UuidsKey]
 	// UuidsOption configures the table for a program that uses package runtime directly.
 	UuidsOption = runtime.TableOption
-	// UuidsHooks is for WithUuidsHooks; see also fold.Follow. Embed UnimplementedUuidsHooks, or use UuidsHookFuncs.
+	// UuidsHooks is for WithUuidsHooks; see also fold.Follow. Implement both methods, or use UuidsHookFuncs.
 	UuidsHooks interface {
 		LoadUuids(context.Context, UuidsRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyUuids(context.Context, []UuidsEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedUuidsHooks()
 	}
 	// UuidsHookFuncs implements UuidsHooks with two functions. Either may be nil.
 	UuidsHookFuncs runtime.Hooks[UuidsKey, *judgev1.Uuids]
-	// UnimplementedUuidsHooks implements UuidsHooks with methods that do nothing.
+	// UnimplementedUuidsHooks implements UuidsHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadUuids, a restart skips the stored rows.
 	UnimplementedUuidsHooks struct{}
 	// PlainKey is the key "plain.{mode}.{s32}.{i64}.{u32}.{u64}.{plain_mode}" in bucket "test".
 	PlainKey struct {
@@ -128,15 +128,15 @@ type (
 	PlainPrefix = runtime.Prefix[PlainKey]
 	// PlainOption configures the table for a program that uses package runtime directly.
 	PlainOption = runtime.TableOption
-	// PlainHooks is for WithPlainHooks; see also fold.Follow. Embed UnimplementedPlainHooks, or use PlainHookFuncs.
+	// PlainHooks is for WithPlainHooks; see also fold.Follow. Implement both methods, or use PlainHookFuncs.
 	PlainHooks interface {
 		LoadPlain(context.Context, PlainRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyPlain(context.Context, []PlainEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedPlainHooks()
 	}
 	// PlainHookFuncs implements PlainHooks with two functions. Either may be nil.
 	PlainHookFuncs runtime.Hooks[PlainKey, *judgev1.Plain]
-	// UnimplementedPlainHooks implements PlainHooks with methods that do nothing.
+	// UnimplementedPlainHooks implements PlainHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadPlain, a restart skips the stored rows.
 	UnimplementedPlainHooks struct{}
 	// FilledKeysKey is the key "filledkeys.{uuid_text}.{uuid_bytes}.{at}.{inner.took}.{mode}.{n}" in bucket "test".
 	FilledKeysKey struct {
@@ -172,15 +172,15 @@ type (
 	FilledKeysPrefix = runtime.Prefix[FilledKeysKey]
 	// FilledKeysOption configures the table for a program that uses package runtime directly.
 	FilledKeysOption = runtime.TableOption
-	// FilledKeysHooks is for WithFilledKeysHooks; see also fold.Follow. Embed UnimplementedFilledKeysHooks, or use FilledKeysHookFuncs.
+	// FilledKeysHooks is for WithFilledKeysHooks; see also fold.Follow. Implement both methods, or use FilledKeysHookFuncs.
 	FilledKeysHooks interface {
 		LoadFilledKeys(context.Context, FilledKeysRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyFilledKeys(context.Context, []FilledKeysEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedFilledKeysHooks()
 	}
 	// FilledKeysHookFuncs implements FilledKeysHooks with two functions. Either may be nil.
 	FilledKeysHookFuncs runtime.Hooks[FilledKeysKey, *judgev1.FilledKeys]
-	// UnimplementedFilledKeysHooks implements FilledKeysHooks with methods that do nothing.
+	// UnimplementedFilledKeysHooks implements FilledKeysHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadFilledKeys, a restart skips the stored rows.
 	UnimplementedFilledKeysHooks struct{}
 	// LeasesKey is the key "leases.{region}.{tenant}.{since}.{n}" in bucket "test".
 	LeasesKey struct {
@@ -214,15 +214,15 @@ type (
 	LeasesPrefix = runtime.Prefix[LeasesKey]
 	// LeasesOption configures the table for a program that uses package runtime directly.
 	LeasesOption = runtime.TableOption
-	// LeasesHooks is for WithLeasesHooks; see also fold.Follow. Embed UnimplementedLeasesHooks, or use LeasesHookFuncs.
+	// LeasesHooks is for WithLeasesHooks; see also fold.Follow. Implement both methods, or use LeasesHookFuncs.
 	LeasesHooks interface {
 		LoadLeases(context.Context, LeasesRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyLeases(context.Context, []LeasesEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedLeasesHooks()
 	}
 	// LeasesHookFuncs implements LeasesHooks with two functions. Either may be nil.
 	LeasesHookFuncs runtime.Hooks[LeasesKey, *judgev1.Leases]
-	// UnimplementedLeasesHooks implements LeasesHooks with methods that do nothing.
+	// UnimplementedLeasesHooks implements LeasesHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadLeases, a restart skips the stored rows.
 	UnimplementedLeasesHooks struct{}
 	// FilledLeasesKey is the key "filledleases.{region}.{tenant}" in bucket "test".
 	FilledLeasesKey struct{ Region, Tenant string }
@@ -252,15 +252,15 @@ type (
 	FilledLeasesPrefix = runtime.Prefix[FilledLeasesKey]
 	// FilledLeasesOption configures the table for a program that uses package runtime directly.
 	FilledLeasesOption = runtime.TableOption
-	// FilledLeasesHooks is for WithFilledLeasesHooks; see also fold.Follow. Embed UnimplementedFilledLeasesHooks, or use FilledLeasesHookFuncs.
+	// FilledLeasesHooks is for WithFilledLeasesHooks; see also fold.Follow. Implement both methods, or use FilledLeasesHookFuncs.
 	FilledLeasesHooks interface {
 		LoadFilledLeases(context.Context, FilledLeasesRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyFilledLeases(context.Context, []FilledLeasesEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedFilledLeasesHooks()
 	}
 	// FilledLeasesHookFuncs implements FilledLeasesHooks with two functions. Either may be nil.
 	FilledLeasesHookFuncs runtime.Hooks[FilledLeasesKey, *judgev1.FilledLeases]
-	// UnimplementedFilledLeasesHooks implements FilledLeasesHooks with methods that do nothing.
+	// UnimplementedFilledLeasesHooks implements FilledLeasesHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadFilledLeases, a restart skips the stored rows.
 	UnimplementedFilledLeasesHooks struct{}
 	// KeyOnlyKey is the key "keyonly.{region}.{path...}" in bucket "test".
 	KeyOnlyKey struct{ Region, Path string }
@@ -290,15 +290,15 @@ type (
 	KeyOnlyPrefix = runtime.Prefix[KeyOnlyKey]
 	// KeyOnlyOption configures the table for a program that uses package runtime directly.
 	KeyOnlyOption = runtime.TableOption
-	// KeyOnlyHooks is for WithKeyOnlyHooks; see also fold.Follow. Embed UnimplementedKeyOnlyHooks, or use KeyOnlyHookFuncs.
+	// KeyOnlyHooks is for WithKeyOnlyHooks; see also fold.Follow. Implement both methods, or use KeyOnlyHookFuncs.
 	KeyOnlyHooks interface {
 		LoadKeyOnly(context.Context, KeyOnlyRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyKeyOnly(context.Context, []KeyOnlyEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedKeyOnlyHooks()
 	}
 	// KeyOnlyHookFuncs implements KeyOnlyHooks with two functions. Either may be nil.
 	KeyOnlyHookFuncs runtime.Hooks[KeyOnlyKey, *judgev1.KeyOnly]
-	// UnimplementedKeyOnlyHooks implements KeyOnlyHooks with methods that do nothing.
+	// UnimplementedKeyOnlyHooks implements KeyOnlyHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadKeyOnly, a restart skips the stored rows.
 	UnimplementedKeyOnlyHooks struct{}
 )
 
@@ -502,9 +502,6 @@ func (UnimplementedTimesHooks) LoadTimes(context.Context, TimesRows) error { ret
 // ApplyTimes does nothing.
 func (UnimplementedTimesHooks) ApplyTimes(context.Context, []TimesEvent) error { return nil }
 
-func (UnimplementedTimesHooks) mustEmbedUnimplementedTimesHooks() {}
-func (TimesHookFuncs) mustEmbedUnimplementedTimesHooks()          {}
-
 // LoadTimes calls h.Load, unless that is nil.
 func (h TimesHookFuncs) LoadTimes(ctx context.Context, rows TimesRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -665,9 +662,6 @@ func (UnimplementedUuidsHooks) LoadUuids(context.Context, UuidsRows) error { ret
 
 // ApplyUuids does nothing.
 func (UnimplementedUuidsHooks) ApplyUuids(context.Context, []UuidsEvent) error { return nil }
-
-func (UnimplementedUuidsHooks) mustEmbedUnimplementedUuidsHooks() {}
-func (UuidsHookFuncs) mustEmbedUnimplementedUuidsHooks()          {}
 
 // LoadUuids calls h.Load, unless that is nil.
 func (h UuidsHookFuncs) LoadUuids(ctx context.Context, rows UuidsRows) error {
@@ -847,9 +841,6 @@ func (UnimplementedPlainHooks) LoadPlain(context.Context, PlainRows) error { ret
 
 // ApplyPlain does nothing.
 func (UnimplementedPlainHooks) ApplyPlain(context.Context, []PlainEvent) error { return nil }
-
-func (UnimplementedPlainHooks) mustEmbedUnimplementedPlainHooks() {}
-func (PlainHookFuncs) mustEmbedUnimplementedPlainHooks()          {}
 
 // LoadPlain calls h.Load, unless that is nil.
 func (h PlainHookFuncs) LoadPlain(ctx context.Context, rows PlainRows) error {
@@ -1047,9 +1038,6 @@ func (UnimplementedFilledKeysHooks) ApplyFilledKeys(context.Context, []FilledKey
 	return nil
 }
 
-func (UnimplementedFilledKeysHooks) mustEmbedUnimplementedFilledKeysHooks() {}
-func (FilledKeysHookFuncs) mustEmbedUnimplementedFilledKeysHooks()          {}
-
 // LoadFilledKeys calls h.Load, unless that is nil.
 func (h FilledKeysHookFuncs) LoadFilledKeys(ctx context.Context, rows FilledKeysRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -1217,9 +1205,6 @@ func (UnimplementedLeasesHooks) LoadLeases(context.Context, LeasesRows) error { 
 // ApplyLeases does nothing.
 func (UnimplementedLeasesHooks) ApplyLeases(context.Context, []LeasesEvent) error { return nil }
 
-func (UnimplementedLeasesHooks) mustEmbedUnimplementedLeasesHooks() {}
-func (LeasesHookFuncs) mustEmbedUnimplementedLeasesHooks()          {}
-
 // LoadLeases calls h.Load, unless that is nil.
 func (h LeasesHookFuncs) LoadLeases(ctx context.Context, rows LeasesRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -1385,9 +1370,6 @@ func (UnimplementedFilledLeasesHooks) ApplyFilledLeases(context.Context, []Fille
 	return nil
 }
 
-func (UnimplementedFilledLeasesHooks) mustEmbedUnimplementedFilledLeasesHooks() {}
-func (FilledLeasesHookFuncs) mustEmbedUnimplementedFilledLeasesHooks()          {}
-
 // LoadFilledLeases calls h.Load, unless that is nil.
 func (h FilledLeasesHookFuncs) LoadFilledLeases(ctx context.Context, rows FilledLeasesRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -1548,9 +1530,6 @@ func (UnimplementedKeyOnlyHooks) LoadKeyOnly(context.Context, KeyOnlyRows) error
 
 // ApplyKeyOnly does nothing.
 func (UnimplementedKeyOnlyHooks) ApplyKeyOnly(context.Context, []KeyOnlyEvent) error { return nil }
-
-func (UnimplementedKeyOnlyHooks) mustEmbedUnimplementedKeyOnlyHooks() {}
-func (KeyOnlyHookFuncs) mustEmbedUnimplementedKeyOnlyHooks()          {}
 
 // LoadKeyOnly calls h.Load, unless that is nil.
 func (h KeyOnlyHookFuncs) LoadKeyOnly(ctx context.Context, rows KeyOnlyRows) error {

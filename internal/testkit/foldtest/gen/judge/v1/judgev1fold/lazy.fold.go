@@ -44,15 +44,15 @@ type (
 	LazyPrefix = runtime.Prefix[LazyKey]
 	// LazyOption configures the table for a program that uses package runtime directly.
 	LazyOption = runtime.TableOption
-	// LazyHooks is for WithLazyHooks; see also fold.Follow. Embed UnimplementedLazyHooks, or use LazyHookFuncs.
+	// LazyHooks is for WithLazyHooks; see also fold.Follow. Implement both methods, or use LazyHookFuncs.
 	LazyHooks interface {
 		LoadLazy(context.Context, LazyRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyLazy(context.Context, []LazyEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedLazyHooks()
 	}
 	// LazyHookFuncs implements LazyHooks with two functions. Either may be nil.
 	LazyHookFuncs runtime.Hooks[LazyKey, *judgev1.Lazy]
-	// UnimplementedLazyHooks implements LazyHooks with methods that do nothing.
+	// UnimplementedLazyHooks implements LazyHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadLazy, a restart skips the stored rows.
 	UnimplementedLazyHooks struct{}
 )
 
@@ -205,9 +205,6 @@ func (UnimplementedLazyHooks) LoadLazy(context.Context, LazyRows) error { return
 
 // ApplyLazy does nothing.
 func (UnimplementedLazyHooks) ApplyLazy(context.Context, []LazyEvent) error { return nil }
-
-func (UnimplementedLazyHooks) mustEmbedUnimplementedLazyHooks() {}
-func (LazyHookFuncs) mustEmbedUnimplementedLazyHooks()          {}
 
 // LoadLazy calls h.Load, unless that is nil.
 func (h LazyHookFuncs) LoadLazy(ctx context.Context, rows LazyRows) error {

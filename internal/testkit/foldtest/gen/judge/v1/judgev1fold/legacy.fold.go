@@ -46,15 +46,15 @@ type (
 	LegacyPrefix = runtime.Prefix[LegacyKey]
 	// LegacyOption configures the table for a program that uses package runtime directly.
 	LegacyOption = runtime.TableOption
-	// LegacyHooks is for WithLegacyHooks; see also fold.Follow. Embed UnimplementedLegacyHooks, or use LegacyHookFuncs.
+	// LegacyHooks is for WithLegacyHooks; see also fold.Follow. Implement both methods, or use LegacyHookFuncs.
 	LegacyHooks interface {
 		LoadLegacy(context.Context, LegacyRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyLegacy(context.Context, []LegacyEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedLegacyHooks()
 	}
 	// LegacyHookFuncs implements LegacyHooks with two functions. Either may be nil.
 	LegacyHookFuncs runtime.Hooks[LegacyKey, *judgev1.Legacy]
-	// UnimplementedLegacyHooks implements LegacyHooks with methods that do nothing.
+	// UnimplementedLegacyHooks implements LegacyHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadLegacy, a restart skips the stored rows.
 	UnimplementedLegacyHooks struct{}
 	// LegacyFilledKey is the key "legfill.{grade}.{spec.id}" in bucket "test".
 	LegacyFilledKey struct {
@@ -87,15 +87,15 @@ type (
 	LegacyFilledPrefix = runtime.Prefix[LegacyFilledKey]
 	// LegacyFilledOption configures the table for a program that uses package runtime directly.
 	LegacyFilledOption = runtime.TableOption
-	// LegacyFilledHooks is for WithLegacyFilledHooks; see also fold.Follow. Embed UnimplementedLegacyFilledHooks, or use LegacyFilledHookFuncs.
+	// LegacyFilledHooks is for WithLegacyFilledHooks; see also fold.Follow. Implement both methods, or use LegacyFilledHookFuncs.
 	LegacyFilledHooks interface {
 		LoadLegacyFilled(context.Context, LegacyFilledRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyLegacyFilled(context.Context, []LegacyFilledEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedLegacyFilledHooks()
 	}
 	// LegacyFilledHookFuncs implements LegacyFilledHooks with two functions. Either may be nil.
 	LegacyFilledHookFuncs runtime.Hooks[LegacyFilledKey, *judgev1.LegacyFilled]
-	// UnimplementedLegacyFilledHooks implements LegacyFilledHooks with methods that do nothing.
+	// UnimplementedLegacyFilledHooks implements LegacyFilledHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadLegacyFilled, a restart skips the stored rows.
 	UnimplementedLegacyFilledHooks struct{}
 )
 
@@ -271,9 +271,6 @@ func (UnimplementedLegacyHooks) LoadLegacy(context.Context, LegacyRows) error { 
 // ApplyLegacy does nothing.
 func (UnimplementedLegacyHooks) ApplyLegacy(context.Context, []LegacyEvent) error { return nil }
 
-func (UnimplementedLegacyHooks) mustEmbedUnimplementedLegacyHooks() {}
-func (LegacyHookFuncs) mustEmbedUnimplementedLegacyHooks()          {}
-
 // LoadLegacy calls h.Load, unless that is nil.
 func (h LegacyHookFuncs) LoadLegacy(ctx context.Context, rows LegacyRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -446,9 +443,6 @@ func (UnimplementedLegacyFilledHooks) LoadLegacyFilled(context.Context, LegacyFi
 func (UnimplementedLegacyFilledHooks) ApplyLegacyFilled(context.Context, []LegacyFilledEvent) error {
 	return nil
 }
-
-func (UnimplementedLegacyFilledHooks) mustEmbedUnimplementedLegacyFilledHooks() {}
-func (LegacyFilledHookFuncs) mustEmbedUnimplementedLegacyFilledHooks()          {}
 
 // LoadLegacyFilled calls h.Load, unless that is nil.
 func (h LegacyFilledHookFuncs) LoadLegacyFilled(ctx context.Context, rows LegacyFilledRows) error {

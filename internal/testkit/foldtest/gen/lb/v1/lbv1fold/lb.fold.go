@@ -40,15 +40,15 @@ type (
 	RoutePrefix = runtime.Prefix[RouteKey]
 	// RouteOption configures the table for a program that uses package runtime directly.
 	RouteOption = runtime.TableOption
-	// RouteHooks is for WithRouteHooks; see also fold.Follow. Embed UnimplementedRouteHooks, or use RouteHookFuncs.
+	// RouteHooks is for WithRouteHooks; see also fold.Follow. Implement both methods, or use RouteHookFuncs.
 	RouteHooks interface {
 		LoadRoute(context.Context, RouteRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyRoute(context.Context, []RouteEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedRouteHooks()
 	}
 	// RouteHookFuncs implements RouteHooks with two functions. Either may be nil.
 	RouteHookFuncs runtime.Hooks[RouteKey, *lbv1.Route]
-	// UnimplementedRouteHooks implements RouteHooks with methods that do nothing.
+	// UnimplementedRouteHooks implements RouteHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadRoute, a restart skips the stored rows.
 	UnimplementedRouteHooks struct{}
 	// BackendKey is the key "backend.{name}" in bucket "edge".
 	BackendKey struct{ Name string }
@@ -77,15 +77,15 @@ type (
 	BackendPrefix = runtime.Prefix[BackendKey]
 	// BackendOption configures the table for a program that uses package runtime directly.
 	BackendOption = runtime.TableOption
-	// BackendHooks is for WithBackendHooks; see also fold.Follow. Embed UnimplementedBackendHooks, or use BackendHookFuncs.
+	// BackendHooks is for WithBackendHooks; see also fold.Follow. Implement both methods, or use BackendHookFuncs.
 	BackendHooks interface {
 		LoadBackend(context.Context, BackendRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyBackend(context.Context, []BackendEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedBackendHooks()
 	}
 	// BackendHookFuncs implements BackendHooks with two functions. Either may be nil.
 	BackendHookFuncs runtime.Hooks[BackendKey, *lbv1.Backend]
-	// UnimplementedBackendHooks implements BackendHooks with methods that do nothing.
+	// UnimplementedBackendHooks implements BackendHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadBackend, a restart skips the stored rows.
 	UnimplementedBackendHooks struct{}
 )
 
@@ -237,9 +237,6 @@ func (UnimplementedRouteHooks) LoadRoute(context.Context, RouteRows) error { ret
 
 // ApplyRoute does nothing.
 func (UnimplementedRouteHooks) ApplyRoute(context.Context, []RouteEvent) error { return nil }
-
-func (UnimplementedRouteHooks) mustEmbedUnimplementedRouteHooks() {}
-func (RouteHookFuncs) mustEmbedUnimplementedRouteHooks()          {}
 
 // LoadRoute calls h.Load, unless that is nil.
 func (h RouteHookFuncs) LoadRoute(ctx context.Context, rows RouteRows) error {
@@ -393,9 +390,6 @@ func (UnimplementedBackendHooks) LoadBackend(context.Context, BackendRows) error
 
 // ApplyBackend does nothing.
 func (UnimplementedBackendHooks) ApplyBackend(context.Context, []BackendEvent) error { return nil }
-
-func (UnimplementedBackendHooks) mustEmbedUnimplementedBackendHooks() {}
-func (BackendHookFuncs) mustEmbedUnimplementedBackendHooks()          {}
 
 // LoadBackend calls h.Load, unless that is nil.
 func (h BackendHookFuncs) LoadBackend(ctx context.Context, rows BackendRows) error {

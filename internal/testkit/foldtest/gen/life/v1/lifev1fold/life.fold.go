@@ -41,15 +41,15 @@ type (
 	ItemPrefix = runtime.Prefix[ItemKey]
 	// ItemOption configures the table for a program that uses package runtime directly.
 	ItemOption = runtime.TableOption
-	// ItemHooks is for WithItemHooks; see also fold.Follow. Embed UnimplementedItemHooks, or use ItemHookFuncs.
+	// ItemHooks is for WithItemHooks; see also fold.Follow. Implement both methods, or use ItemHookFuncs.
 	ItemHooks interface {
 		LoadItem(context.Context, ItemRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyItem(context.Context, []ItemEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedItemHooks()
 	}
 	// ItemHookFuncs implements ItemHooks with two functions. Either may be nil.
 	ItemHookFuncs runtime.Hooks[ItemKey, *lifev1.Item]
-	// UnimplementedItemHooks implements ItemHooks with methods that do nothing.
+	// UnimplementedItemHooks implements ItemHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadItem, a restart skips the stored rows.
 	UnimplementedItemHooks struct{}
 	// TunnelKey is the key "tunnel.{process}.{id}" in bucket "registry".
 	TunnelKey struct{ Process, ID string }
@@ -79,15 +79,15 @@ type (
 	TunnelPrefix = runtime.Prefix[TunnelKey]
 	// TunnelOption configures the table for a program that uses package runtime directly.
 	TunnelOption = runtime.TableOption
-	// TunnelHooks is for WithTunnelHooks; see also fold.Follow. Embed UnimplementedTunnelHooks, or use TunnelHookFuncs.
+	// TunnelHooks is for WithTunnelHooks; see also fold.Follow. Implement both methods, or use TunnelHookFuncs.
 	TunnelHooks interface {
 		LoadTunnel(context.Context, TunnelRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyTunnel(context.Context, []TunnelEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedTunnelHooks()
 	}
 	// TunnelHookFuncs implements TunnelHooks with two functions. Either may be nil.
 	TunnelHookFuncs runtime.Hooks[TunnelKey, *lifev1.Tunnel]
-	// UnimplementedTunnelHooks implements TunnelHooks with methods that do nothing.
+	// UnimplementedTunnelHooks implements TunnelHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadTunnel, a restart skips the stored rows.
 	UnimplementedTunnelHooks struct{}
 	// OrderKey is the key "order.{term}.{id}" in bucket "control".
 	OrderKey struct{ Term, ID string }
@@ -117,15 +117,15 @@ type (
 	OrderPrefix = runtime.Prefix[OrderKey]
 	// OrderOption configures the table for a program that uses package runtime directly.
 	OrderOption = runtime.TableOption
-	// OrderHooks is for WithOrderHooks; see also fold.Follow. Embed UnimplementedOrderHooks, or use OrderHookFuncs.
+	// OrderHooks is for WithOrderHooks; see also fold.Follow. Implement both methods, or use OrderHookFuncs.
 	OrderHooks interface {
 		LoadOrder(context.Context, OrderRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyOrder(context.Context, []OrderEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedOrderHooks()
 	}
 	// OrderHookFuncs implements OrderHooks with two functions. Either may be nil.
 	OrderHookFuncs runtime.Hooks[OrderKey, *lifev1.Order]
-	// UnimplementedOrderHooks implements OrderHooks with methods that do nothing.
+	// UnimplementedOrderHooks implements OrderHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadOrder, a restart skips the stored rows.
 	UnimplementedOrderHooks struct{}
 )
 
@@ -324,9 +324,6 @@ func (UnimplementedItemHooks) LoadItem(context.Context, ItemRows) error { return
 // ApplyItem does nothing.
 func (UnimplementedItemHooks) ApplyItem(context.Context, []ItemEvent) error { return nil }
 
-func (UnimplementedItemHooks) mustEmbedUnimplementedItemHooks() {}
-func (ItemHookFuncs) mustEmbedUnimplementedItemHooks()          {}
-
 // LoadItem calls h.Load, unless that is nil.
 func (h ItemHookFuncs) LoadItem(ctx context.Context, rows ItemRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -485,9 +482,6 @@ func (UnimplementedTunnelHooks) LoadTunnel(context.Context, TunnelRows) error { 
 // ApplyTunnel does nothing.
 func (UnimplementedTunnelHooks) ApplyTunnel(context.Context, []TunnelEvent) error { return nil }
 
-func (UnimplementedTunnelHooks) mustEmbedUnimplementedTunnelHooks() {}
-func (TunnelHookFuncs) mustEmbedUnimplementedTunnelHooks()          {}
-
 // LoadTunnel calls h.Load, unless that is nil.
 func (h TunnelHookFuncs) LoadTunnel(ctx context.Context, rows TunnelRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -643,9 +637,6 @@ func (UnimplementedOrderHooks) LoadOrder(context.Context, OrderRows) error { ret
 
 // ApplyOrder does nothing.
 func (UnimplementedOrderHooks) ApplyOrder(context.Context, []OrderEvent) error { return nil }
-
-func (UnimplementedOrderHooks) mustEmbedUnimplementedOrderHooks() {}
-func (OrderHookFuncs) mustEmbedUnimplementedOrderHooks()          {}
 
 // LoadOrder calls h.Load, unless that is nil.
 func (h OrderHookFuncs) LoadOrder(ctx context.Context, rows OrderRows) error {

@@ -41,15 +41,15 @@ type (
 	NotePrefix = runtime.Prefix[NoteKey]
 	// NoteOption configures the table for a program that uses package runtime directly.
 	NoteOption = runtime.TableOption
-	// NoteHooks is for WithNoteHooks; see also fold.Follow. Embed UnimplementedNoteHooks, or use NoteHookFuncs.
+	// NoteHooks is for WithNoteHooks; see also fold.Follow. Implement both methods, or use NoteHookFuncs.
 	NoteHooks interface {
 		LoadNote(context.Context, NoteRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyNote(context.Context, []NoteEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedNoteHooks()
 	}
 	// NoteHookFuncs implements NoteHooks with two functions. Either may be nil.
 	NoteHookFuncs runtime.Hooks[NoteKey, *lifev2.Note]
-	// UnimplementedNoteHooks implements NoteHooks with methods that do nothing.
+	// UnimplementedNoteHooks implements NoteHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadNote, a restart skips the stored rows.
 	UnimplementedNoteHooks struct{}
 )
 
@@ -215,9 +215,6 @@ func (UnimplementedNoteHooks) LoadNote(context.Context, NoteRows) error { return
 
 // ApplyNote does nothing.
 func (UnimplementedNoteHooks) ApplyNote(context.Context, []NoteEvent) error { return nil }
-
-func (UnimplementedNoteHooks) mustEmbedUnimplementedNoteHooks() {}
-func (NoteHookFuncs) mustEmbedUnimplementedNoteHooks()          {}
 
 // LoadNote calls h.Load, unless that is nil.
 func (h NoteHookFuncs) LoadNote(ctx context.Context, rows NoteRows) error {

@@ -44,15 +44,15 @@ type (
 	ServicePrefix = runtime.Prefix[ServiceKey]
 	// ServiceOption configures the table for a program that uses package runtime directly.
 	ServiceOption = runtime.TableOption
-	// ServiceHooks is for WithServiceHooks; see also fold.Follow. Embed UnimplementedServiceHooks, or use ServiceHookFuncs.
+	// ServiceHooks is for WithServiceHooks; see also fold.Follow. Implement both methods, or use ServiceHookFuncs.
 	ServiceHooks interface {
 		LoadService(context.Context, ServiceRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyService(context.Context, []ServiceEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedServiceHooks()
 	}
 	// ServiceHookFuncs implements ServiceHooks with two functions. Either may be nil.
 	ServiceHookFuncs runtime.Hooks[ServiceKey, *lookedv1.Service]
-	// UnimplementedServiceHooks implements ServiceHooks with methods that do nothing.
+	// UnimplementedServiceHooks implements ServiceHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadService, a restart skips the stored rows.
 	UnimplementedServiceHooks struct{}
 	// RemarkKey is the key "service.{tenant}.{id}.remark" in bucket "test".
 	RemarkKey struct {
@@ -85,15 +85,15 @@ type (
 	RemarkPrefix = runtime.Prefix[RemarkKey]
 	// RemarkOption configures the table for a program that uses package runtime directly.
 	RemarkOption = runtime.TableOption
-	// RemarkHooks is for WithRemarkHooks; see also fold.Follow. Embed UnimplementedRemarkHooks, or use RemarkHookFuncs.
+	// RemarkHooks is for WithRemarkHooks; see also fold.Follow. Implement both methods, or use RemarkHookFuncs.
 	RemarkHooks interface {
 		LoadRemark(context.Context, RemarkRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyRemark(context.Context, []RemarkEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedRemarkHooks()
 	}
 	// RemarkHookFuncs implements RemarkHooks with two functions. Either may be nil.
 	RemarkHookFuncs runtime.Hooks[RemarkKey, *lookedv1.Remark]
-	// UnimplementedRemarkHooks implements RemarkHooks with methods that do nothing.
+	// UnimplementedRemarkHooks implements RemarkHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadRemark, a restart skips the stored rows.
 	UnimplementedRemarkHooks struct{}
 )
 
@@ -455,9 +455,6 @@ func (UnimplementedServiceHooks) LoadService(context.Context, ServiceRows) error
 // ApplyService does nothing.
 func (UnimplementedServiceHooks) ApplyService(context.Context, []ServiceEvent) error { return nil }
 
-func (UnimplementedServiceHooks) mustEmbedUnimplementedServiceHooks() {}
-func (ServiceHookFuncs) mustEmbedUnimplementedServiceHooks()          {}
-
 // LoadService calls h.Load, unless that is nil.
 func (h ServiceHookFuncs) LoadService(ctx context.Context, rows ServiceRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -615,9 +612,6 @@ func (UnimplementedRemarkHooks) LoadRemark(context.Context, RemarkRows) error { 
 
 // ApplyRemark does nothing.
 func (UnimplementedRemarkHooks) ApplyRemark(context.Context, []RemarkEvent) error { return nil }
-
-func (UnimplementedRemarkHooks) mustEmbedUnimplementedRemarkHooks() {}
-func (RemarkHookFuncs) mustEmbedUnimplementedRemarkHooks()          {}
 
 // LoadRemark calls h.Load, unless that is nil.
 func (h RemarkHookFuncs) LoadRemark(ctx context.Context, rows RemarkRows) error {

@@ -41,15 +41,15 @@ type (
 	SitePrefix = runtime.Prefix[SiteKey]
 	// SiteOption configures the table for a program that uses package runtime directly.
 	SiteOption = runtime.TableOption
-	// SiteHooks is for WithSiteHooks; see also fold.Follow. Embed UnimplementedSiteHooks, or use SiteHookFuncs.
+	// SiteHooks is for WithSiteHooks; see also fold.Follow. Implement both methods, or use SiteHookFuncs.
 	SiteHooks interface {
 		LoadSite(context.Context, SiteRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplySite(context.Context, []SiteEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedSiteHooks()
 	}
 	// SiteHookFuncs implements SiteHooks with two functions. Either may be nil.
 	SiteHookFuncs runtime.Hooks[SiteKey, *manualv1.Site]
-	// UnimplementedSiteHooks implements SiteHooks with methods that do nothing.
+	// UnimplementedSiteHooks implements SiteHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadSite, a restart skips the stored rows.
 	UnimplementedSiteHooks struct{}
 	// ListenerKey is the key "listener.{region}.{port}" in bucket "manual".
 	ListenerKey struct {
@@ -81,15 +81,15 @@ type (
 	ListenerPrefix = runtime.Prefix[ListenerKey]
 	// ListenerOption configures the table for a program that uses package runtime directly.
 	ListenerOption = runtime.TableOption
-	// ListenerHooks is for WithListenerHooks; see also fold.Follow. Embed UnimplementedListenerHooks, or use ListenerHookFuncs.
+	// ListenerHooks is for WithListenerHooks; see also fold.Follow. Implement both methods, or use ListenerHookFuncs.
 	ListenerHooks interface {
 		LoadListener(context.Context, ListenerRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyListener(context.Context, []ListenerEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedListenerHooks()
 	}
 	// ListenerHookFuncs implements ListenerHooks with two functions. Either may be nil.
 	ListenerHookFuncs runtime.Hooks[ListenerKey, *manualv1.Listener]
-	// UnimplementedListenerHooks implements ListenerHooks with methods that do nothing.
+	// UnimplementedListenerHooks implements ListenerHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadListener, a restart skips the stored rows.
 	UnimplementedListenerHooks struct{}
 	// FileKey is the key "file.{path...}" in bucket "manual".
 	FileKey struct{ Path string }
@@ -118,15 +118,15 @@ type (
 	FilePrefix = runtime.Prefix[FileKey]
 	// FileOption configures the table for a program that uses package runtime directly.
 	FileOption = runtime.TableOption
-	// FileHooks is for WithFileHooks; see also fold.Follow. Embed UnimplementedFileHooks, or use FileHookFuncs.
+	// FileHooks is for WithFileHooks; see also fold.Follow. Implement both methods, or use FileHookFuncs.
 	FileHooks interface {
 		LoadFile(context.Context, FileRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyFile(context.Context, []FileEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedFileHooks()
 	}
 	// FileHookFuncs implements FileHooks with two functions. Either may be nil.
 	FileHookFuncs runtime.Hooks[FileKey, *manualv1.File]
-	// UnimplementedFileHooks implements FileHooks with methods that do nothing.
+	// UnimplementedFileHooks implements FileHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadFile, a restart skips the stored rows.
 	UnimplementedFileHooks struct{}
 	// QuotaKey is the key "quota.{tenant}" in bucket "manual".
 	QuotaKey struct{ Tenant string }
@@ -155,15 +155,15 @@ type (
 	QuotaPrefix = runtime.Prefix[QuotaKey]
 	// QuotaOption configures the table for a program that uses package runtime directly.
 	QuotaOption = runtime.TableOption
-	// QuotaHooks is for WithQuotaHooks; see also fold.Follow. Embed UnimplementedQuotaHooks, or use QuotaHookFuncs.
+	// QuotaHooks is for WithQuotaHooks; see also fold.Follow. Implement both methods, or use QuotaHookFuncs.
 	QuotaHooks interface {
 		LoadQuota(context.Context, QuotaRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyQuota(context.Context, []QuotaEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedQuotaHooks()
 	}
 	// QuotaHookFuncs implements QuotaHooks with two functions. Either may be nil.
 	QuotaHookFuncs runtime.Hooks[QuotaKey, *manualv1.Quota]
-	// UnimplementedQuotaHooks implements QuotaHooks with methods that do nothing.
+	// UnimplementedQuotaHooks implements QuotaHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadQuota, a restart skips the stored rows.
 	UnimplementedQuotaHooks struct{}
 	// BanKey is the key "ban.{address}" in bucket "bans".
 	BanKey struct{ Address string }
@@ -192,15 +192,15 @@ type (
 	BanPrefix = runtime.Prefix[BanKey]
 	// BanOption configures the table for a program that uses package runtime directly.
 	BanOption = runtime.TableOption
-	// BanHooks is for WithBanHooks; see also fold.Follow. Embed UnimplementedBanHooks, or use BanHookFuncs.
+	// BanHooks is for WithBanHooks; see also fold.Follow. Implement both methods, or use BanHookFuncs.
 	BanHooks interface {
 		LoadBan(context.Context, BanRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyBan(context.Context, []BanEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedBanHooks()
 	}
 	// BanHookFuncs implements BanHooks with two functions. Either may be nil.
 	BanHookFuncs runtime.Hooks[BanKey, *manualv1.Ban]
-	// UnimplementedBanHooks implements BanHooks with methods that do nothing.
+	// UnimplementedBanHooks implements BanHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadBan, a restart skips the stored rows.
 	UnimplementedBanHooks struct{}
 )
 
@@ -411,9 +411,6 @@ func (UnimplementedSiteHooks) LoadSite(context.Context, SiteRows) error { return
 // ApplySite does nothing.
 func (UnimplementedSiteHooks) ApplySite(context.Context, []SiteEvent) error { return nil }
 
-func (UnimplementedSiteHooks) mustEmbedUnimplementedSiteHooks() {}
-func (SiteHookFuncs) mustEmbedUnimplementedSiteHooks()          {}
-
 // LoadSite calls h.Load, unless that is nil.
 func (h SiteHookFuncs) LoadSite(ctx context.Context, rows SiteRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -577,9 +574,6 @@ func (UnimplementedListenerHooks) LoadListener(context.Context, ListenerRows) er
 // ApplyListener does nothing.
 func (UnimplementedListenerHooks) ApplyListener(context.Context, []ListenerEvent) error { return nil }
 
-func (UnimplementedListenerHooks) mustEmbedUnimplementedListenerHooks() {}
-func (ListenerHookFuncs) mustEmbedUnimplementedListenerHooks()          {}
-
 // LoadListener calls h.Load, unless that is nil.
 func (h ListenerHookFuncs) LoadListener(ctx context.Context, rows ListenerRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -739,9 +733,6 @@ func (UnimplementedFileHooks) LoadFile(context.Context, FileRows) error { return
 // ApplyFile does nothing.
 func (UnimplementedFileHooks) ApplyFile(context.Context, []FileEvent) error { return nil }
 
-func (UnimplementedFileHooks) mustEmbedUnimplementedFileHooks() {}
-func (FileHookFuncs) mustEmbedUnimplementedFileHooks()          {}
-
 // LoadFile calls h.Load, unless that is nil.
 func (h FileHookFuncs) LoadFile(ctx context.Context, rows FileRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -891,9 +882,6 @@ func (UnimplementedQuotaHooks) LoadQuota(context.Context, QuotaRows) error { ret
 
 // ApplyQuota does nothing.
 func (UnimplementedQuotaHooks) ApplyQuota(context.Context, []QuotaEvent) error { return nil }
-
-func (UnimplementedQuotaHooks) mustEmbedUnimplementedQuotaHooks() {}
-func (QuotaHookFuncs) mustEmbedUnimplementedQuotaHooks()          {}
 
 // LoadQuota calls h.Load, unless that is nil.
 func (h QuotaHookFuncs) LoadQuota(ctx context.Context, rows QuotaRows) error {
@@ -1047,9 +1035,6 @@ func (UnimplementedBanHooks) LoadBan(context.Context, BanRows) error { return ni
 
 // ApplyBan does nothing.
 func (UnimplementedBanHooks) ApplyBan(context.Context, []BanEvent) error { return nil }
-
-func (UnimplementedBanHooks) mustEmbedUnimplementedBanHooks() {}
-func (BanHookFuncs) mustEmbedUnimplementedBanHooks()          {}
 
 // LoadBan calls h.Load, unless that is nil.
 func (h BanHookFuncs) LoadBan(ctx context.Context, rows BanRows) error {

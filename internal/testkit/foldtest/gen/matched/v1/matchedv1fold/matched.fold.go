@@ -41,15 +41,15 @@ type (
 	RulePrefix = runtime.Prefix[RuleKey]
 	// RuleOption configures the table for a program that uses package runtime directly.
 	RuleOption = runtime.TableOption
-	// RuleHooks is for WithRuleHooks; see also fold.Follow. Embed UnimplementedRuleHooks, or use RuleHookFuncs.
+	// RuleHooks is for WithRuleHooks; see also fold.Follow. Implement both methods, or use RuleHookFuncs.
 	RuleHooks interface {
 		LoadRule(context.Context, RuleRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyRule(context.Context, []RuleEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedRuleHooks()
 	}
 	// RuleHookFuncs implements RuleHooks with two functions. Either may be nil.
 	RuleHookFuncs runtime.Hooks[RuleKey, *matchedv1.Rule]
-	// UnimplementedRuleHooks implements RuleHooks with methods that do nothing.
+	// UnimplementedRuleHooks implements RuleHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadRule, a restart skips the stored rows.
 	UnimplementedRuleHooks struct{}
 	// SiteKey is the key "served.{tenant}.{domain}" in bucket "test".
 	SiteKey struct{ Tenant, Domain string }
@@ -79,15 +79,15 @@ type (
 	SitePrefix = runtime.Prefix[SiteKey]
 	// SiteOption configures the table for a program that uses package runtime directly.
 	SiteOption = runtime.TableOption
-	// SiteHooks is for WithSiteHooks; see also fold.Follow. Embed UnimplementedSiteHooks, or use SiteHookFuncs.
+	// SiteHooks is for WithSiteHooks; see also fold.Follow. Implement both methods, or use SiteHookFuncs.
 	SiteHooks interface {
 		LoadSite(context.Context, SiteRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplySite(context.Context, []SiteEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedSiteHooks()
 	}
 	// SiteHookFuncs implements SiteHooks with two functions. Either may be nil.
 	SiteHookFuncs runtime.Hooks[SiteKey, *matchedv1.Site]
-	// UnimplementedSiteHooks implements SiteHooks with methods that do nothing.
+	// UnimplementedSiteHooks implements SiteHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadSite, a restart skips the stored rows.
 	UnimplementedSiteHooks struct{}
 )
 
@@ -300,9 +300,6 @@ func (UnimplementedRuleHooks) LoadRule(context.Context, RuleRows) error { return
 // ApplyRule does nothing.
 func (UnimplementedRuleHooks) ApplyRule(context.Context, []RuleEvent) error { return nil }
 
-func (UnimplementedRuleHooks) mustEmbedUnimplementedRuleHooks() {}
-func (RuleHookFuncs) mustEmbedUnimplementedRuleHooks()          {}
-
 // LoadRule calls h.Load, unless that is nil.
 func (h RuleHookFuncs) LoadRule(ctx context.Context, rows RuleRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -476,9 +473,6 @@ func (UnimplementedSiteHooks) LoadSite(context.Context, SiteRows) error { return
 
 // ApplySite does nothing.
 func (UnimplementedSiteHooks) ApplySite(context.Context, []SiteEvent) error { return nil }
-
-func (UnimplementedSiteHooks) mustEmbedUnimplementedSiteHooks() {}
-func (SiteHookFuncs) mustEmbedUnimplementedSiteHooks()          {}
 
 // LoadSite calls h.Load, unless that is nil.
 func (h SiteHookFuncs) LoadSite(ctx context.Context, rows SiteRows) error {

@@ -41,15 +41,15 @@ type (
 	SitePrefix = runtime.Prefix[SiteKey]
 	// SiteOption configures the table for a program that uses package runtime directly.
 	SiteOption = runtime.TableOption
-	// SiteHooks is for WithSiteHooks; see also fold.Follow. Embed UnimplementedSiteHooks, or use SiteHookFuncs.
+	// SiteHooks is for WithSiteHooks; see also fold.Follow. Implement both methods, or use SiteHookFuncs.
 	SiteHooks interface {
 		LoadSite(context.Context, SiteRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplySite(context.Context, []SiteEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedSiteHooks()
 	}
 	// SiteHookFuncs implements SiteHooks with two functions. Either may be nil.
 	SiteHookFuncs runtime.Hooks[SiteKey, *naturalv1.Site]
-	// UnimplementedSiteHooks implements SiteHooks with methods that do nothing.
+	// UnimplementedSiteHooks implements SiteHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadSite, a restart skips the stored rows.
 	UnimplementedSiteHooks struct{}
 	// PortKey is the key "port.{number}.{host...}" in bucket "test".
 	PortKey struct {
@@ -82,15 +82,15 @@ type (
 	PortPrefix = runtime.Prefix[PortKey]
 	// PortOption configures the table for a program that uses package runtime directly.
 	PortOption = runtime.TableOption
-	// PortHooks is for WithPortHooks; see also fold.Follow. Embed UnimplementedPortHooks, or use PortHookFuncs.
+	// PortHooks is for WithPortHooks; see also fold.Follow. Implement both methods, or use PortHookFuncs.
 	PortHooks interface {
 		LoadPort(context.Context, PortRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyPort(context.Context, []PortEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedPortHooks()
 	}
 	// PortHookFuncs implements PortHooks with two functions. Either may be nil.
 	PortHookFuncs runtime.Hooks[PortKey, *naturalv1.Port]
-	// UnimplementedPortHooks implements PortHooks with methods that do nothing.
+	// UnimplementedPortHooks implements PortHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadPort, a restart skips the stored rows.
 	UnimplementedPortHooks struct{}
 )
 
@@ -253,9 +253,6 @@ func (UnimplementedSiteHooks) LoadSite(context.Context, SiteRows) error { return
 
 // ApplySite does nothing.
 func (UnimplementedSiteHooks) ApplySite(context.Context, []SiteEvent) error { return nil }
-
-func (UnimplementedSiteHooks) mustEmbedUnimplementedSiteHooks() {}
-func (SiteHookFuncs) mustEmbedUnimplementedSiteHooks()          {}
 
 // LoadSite calls h.Load, unless that is nil.
 func (h SiteHookFuncs) LoadSite(ctx context.Context, rows SiteRows) error {
@@ -432,9 +429,6 @@ func (UnimplementedPortHooks) LoadPort(context.Context, PortRows) error { return
 
 // ApplyPort does nothing.
 func (UnimplementedPortHooks) ApplyPort(context.Context, []PortEvent) error { return nil }
-
-func (UnimplementedPortHooks) mustEmbedUnimplementedPortHooks() {}
-func (PortHookFuncs) mustEmbedUnimplementedPortHooks()          {}
 
 // LoadPort calls h.Load, unless that is nil.
 func (h PortHookFuncs) LoadPort(ctx context.Context, rows PortRows) error {

@@ -40,15 +40,15 @@ type (
 	ClientPrefix = runtime.Prefix[ClientKey]
 	// ClientOption configures the table for a program that uses package runtime directly.
 	ClientOption = runtime.TableOption
-	// ClientHooks is for WithClientHooks; see also fold.Follow. Embed UnimplementedClientHooks, or use ClientHookFuncs.
+	// ClientHooks is for WithClientHooks; see also fold.Follow. Implement both methods, or use ClientHookFuncs.
 	ClientHooks interface {
 		LoadClient(context.Context, ClientRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyClient(context.Context, []ClientEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedClientHooks()
 	}
 	// ClientHookFuncs implements ClientHooks with two functions. Either may be nil.
 	ClientHookFuncs runtime.Hooks[ClientKey, *nestedv1.Client]
-	// UnimplementedClientHooks implements ClientHooks with methods that do nothing.
+	// UnimplementedClientHooks implements ClientHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadClient, a restart skips the stored rows.
 	UnimplementedClientHooks struct{}
 	// RuleKey is the key "rule.{host}.{path}" in bucket "guide".
 	RuleKey struct{ Host, Path string }
@@ -77,15 +77,15 @@ type (
 	RulePrefix = runtime.Prefix[RuleKey]
 	// RuleOption configures the table for a program that uses package runtime directly.
 	RuleOption = runtime.TableOption
-	// RuleHooks is for WithRuleHooks; see also fold.Follow. Embed UnimplementedRuleHooks, or use RuleHookFuncs.
+	// RuleHooks is for WithRuleHooks; see also fold.Follow. Implement both methods, or use RuleHookFuncs.
 	RuleHooks interface {
 		LoadRule(context.Context, RuleRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyRule(context.Context, []RuleEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedRuleHooks()
 	}
 	// RuleHookFuncs implements RuleHooks with two functions. Either may be nil.
 	RuleHookFuncs runtime.Hooks[RuleKey, *nestedv1.Rule]
-	// UnimplementedRuleHooks implements RuleHooks with methods that do nothing.
+	// UnimplementedRuleHooks implements RuleHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadRule, a restart skips the stored rows.
 	UnimplementedRuleHooks struct{}
 )
 
@@ -294,9 +294,6 @@ func (UnimplementedClientHooks) LoadClient(context.Context, ClientRows) error { 
 // ApplyClient does nothing.
 func (UnimplementedClientHooks) ApplyClient(context.Context, []ClientEvent) error { return nil }
 
-func (UnimplementedClientHooks) mustEmbedUnimplementedClientHooks() {}
-func (ClientHookFuncs) mustEmbedUnimplementedClientHooks()          {}
-
 // LoadClient calls h.Load, unless that is nil.
 func (h ClientHookFuncs) LoadClient(ctx context.Context, rows ClientRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -490,9 +487,6 @@ func (UnimplementedRuleHooks) LoadRule(context.Context, RuleRows) error { return
 
 // ApplyRule does nothing.
 func (UnimplementedRuleHooks) ApplyRule(context.Context, []RuleEvent) error { return nil }
-
-func (UnimplementedRuleHooks) mustEmbedUnimplementedRuleHooks() {}
-func (RuleHookFuncs) mustEmbedUnimplementedRuleHooks()          {}
 
 // LoadRule calls h.Load, unless that is nil.
 func (h RuleHookFuncs) LoadRule(ctx context.Context, rows RuleRows) error {

@@ -40,15 +40,15 @@ type (
 	GatewayPrefix = runtime.Prefix[GatewayKey]
 	// GatewayOption configures the table for a program that uses package runtime directly.
 	GatewayOption = runtime.TableOption
-	// GatewayHooks is for WithGatewayHooks; see also fold.Follow. Embed UnimplementedGatewayHooks, or use GatewayHookFuncs.
+	// GatewayHooks is for WithGatewayHooks; see also fold.Follow. Implement both methods, or use GatewayHookFuncs.
 	GatewayHooks interface {
 		LoadGateway(context.Context, GatewayRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyGateway(context.Context, []GatewayEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedGatewayHooks()
 	}
 	// GatewayHookFuncs implements GatewayHooks with two functions. Either may be nil.
 	GatewayHookFuncs runtime.Hooks[GatewayKey, *nestedv1.Gateway]
-	// UnimplementedGatewayHooks implements GatewayHooks with methods that do nothing.
+	// UnimplementedGatewayHooks implements GatewayHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadGateway, a restart skips the stored rows.
 	UnimplementedGatewayHooks struct{}
 )
 
@@ -465,9 +465,6 @@ func (UnimplementedGatewayHooks) LoadGateway(context.Context, GatewayRows) error
 
 // ApplyGateway does nothing.
 func (UnimplementedGatewayHooks) ApplyGateway(context.Context, []GatewayEvent) error { return nil }
-
-func (UnimplementedGatewayHooks) mustEmbedUnimplementedGatewayHooks() {}
-func (GatewayHookFuncs) mustEmbedUnimplementedGatewayHooks()          {}
 
 // LoadGateway calls h.Load, unless that is nil.
 func (h GatewayHookFuncs) LoadGateway(ctx context.Context, rows GatewayRows) error {

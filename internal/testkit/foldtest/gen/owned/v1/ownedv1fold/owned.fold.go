@@ -40,15 +40,15 @@ type (
 	TunnelPrefix = runtime.Prefix[TunnelKey]
 	// TunnelOption configures the table for a program that uses package runtime directly.
 	TunnelOption = runtime.TableOption
-	// TunnelHooks is for WithTunnelHooks; see also fold.Follow. Embed UnimplementedTunnelHooks, or use TunnelHookFuncs.
+	// TunnelHooks is for WithTunnelHooks; see also fold.Follow. Implement both methods, or use TunnelHookFuncs.
 	TunnelHooks interface {
 		LoadTunnel(context.Context, TunnelRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyTunnel(context.Context, []TunnelEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedTunnelHooks()
 	}
 	// TunnelHookFuncs implements TunnelHooks with two functions. Either may be nil.
 	TunnelHookFuncs runtime.Hooks[TunnelKey, *ownedv1.Tunnel]
-	// UnimplementedTunnelHooks implements TunnelHooks with methods that do nothing.
+	// UnimplementedTunnelHooks implements TunnelHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadTunnel, a restart skips the stored rows.
 	UnimplementedTunnelHooks struct{}
 	// NoteKey is the key "note.{id}" in bucket "tunnels".
 	NoteKey struct{ ID string }
@@ -77,15 +77,15 @@ type (
 	NotePrefix = runtime.Prefix[NoteKey]
 	// NoteOption configures the table for a program that uses package runtime directly.
 	NoteOption = runtime.TableOption
-	// NoteHooks is for WithNoteHooks; see also fold.Follow. Embed UnimplementedNoteHooks, or use NoteHookFuncs.
+	// NoteHooks is for WithNoteHooks; see also fold.Follow. Implement both methods, or use NoteHookFuncs.
 	NoteHooks interface {
 		LoadNote(context.Context, NoteRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyNote(context.Context, []NoteEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedNoteHooks()
 	}
 	// NoteHookFuncs implements NoteHooks with two functions. Either may be nil.
 	NoteHookFuncs runtime.Hooks[NoteKey, *ownedv1.Note]
-	// UnimplementedNoteHooks implements NoteHooks with methods that do nothing.
+	// UnimplementedNoteHooks implements NoteHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadNote, a restart skips the stored rows.
 	UnimplementedNoteHooks struct{}
 	// PolicyKey is the key "policy.{id}" in bucket "control".
 	PolicyKey struct{ ID string }
@@ -114,15 +114,15 @@ type (
 	PolicyPrefix = runtime.Prefix[PolicyKey]
 	// PolicyOption configures the table for a program that uses package runtime directly.
 	PolicyOption = runtime.TableOption
-	// PolicyHooks is for WithPolicyHooks; see also fold.Follow. Embed UnimplementedPolicyHooks, or use PolicyHookFuncs.
+	// PolicyHooks is for WithPolicyHooks; see also fold.Follow. Implement both methods, or use PolicyHookFuncs.
 	PolicyHooks interface {
 		LoadPolicy(context.Context, PolicyRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyPolicy(context.Context, []PolicyEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedPolicyHooks()
 	}
 	// PolicyHookFuncs implements PolicyHooks with two functions. Either may be nil.
 	PolicyHookFuncs runtime.Hooks[PolicyKey, *ownedv1.Policy]
-	// UnimplementedPolicyHooks implements PolicyHooks with methods that do nothing.
+	// UnimplementedPolicyHooks implements PolicyHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadPolicy, a restart skips the stored rows.
 	UnimplementedPolicyHooks struct{}
 )
 
@@ -280,9 +280,6 @@ func (UnimplementedTunnelHooks) LoadTunnel(context.Context, TunnelRows) error { 
 // ApplyTunnel does nothing.
 func (UnimplementedTunnelHooks) ApplyTunnel(context.Context, []TunnelEvent) error { return nil }
 
-func (UnimplementedTunnelHooks) mustEmbedUnimplementedTunnelHooks() {}
-func (TunnelHookFuncs) mustEmbedUnimplementedTunnelHooks()          {}
-
 // LoadTunnel calls h.Load, unless that is nil.
 func (h TunnelHookFuncs) LoadTunnel(ctx context.Context, rows TunnelRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -436,9 +433,6 @@ func (UnimplementedNoteHooks) LoadNote(context.Context, NoteRows) error { return
 // ApplyNote does nothing.
 func (UnimplementedNoteHooks) ApplyNote(context.Context, []NoteEvent) error { return nil }
 
-func (UnimplementedNoteHooks) mustEmbedUnimplementedNoteHooks() {}
-func (NoteHookFuncs) mustEmbedUnimplementedNoteHooks()          {}
-
 // LoadNote calls h.Load, unless that is nil.
 func (h NoteHookFuncs) LoadNote(ctx context.Context, rows NoteRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -591,9 +585,6 @@ func (UnimplementedPolicyHooks) LoadPolicy(context.Context, PolicyRows) error { 
 
 // ApplyPolicy does nothing.
 func (UnimplementedPolicyHooks) ApplyPolicy(context.Context, []PolicyEvent) error { return nil }
-
-func (UnimplementedPolicyHooks) mustEmbedUnimplementedPolicyHooks() {}
-func (PolicyHookFuncs) mustEmbedUnimplementedPolicyHooks()          {}
 
 // LoadPolicy calls h.Load, unless that is nil.
 func (h PolicyHookFuncs) LoadPolicy(ctx context.Context, rows PolicyRows) error {

@@ -41,15 +41,15 @@ type (
 	LeftPrefix = runtime.Prefix[LeftKey]
 	// LeftOption configures the table for a program that uses package runtime directly.
 	LeftOption = runtime.TableOption
-	// LeftHooks is for WithLeftHooks; see also fold.Follow. Embed UnimplementedLeftHooks, or use LeftHookFuncs.
+	// LeftHooks is for WithLeftHooks; see also fold.Follow. Implement both methods, or use LeftHookFuncs.
 	LeftHooks interface {
 		LoadLeft(context.Context, LeftRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyLeft(context.Context, []LeftEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedLeftHooks()
 	}
 	// LeftHookFuncs implements LeftHooks with two functions. Either may be nil.
 	LeftHookFuncs runtime.Hooks[LeftKey, *pairsv1.Left]
-	// UnimplementedLeftHooks implements LeftHooks with methods that do nothing.
+	// UnimplementedLeftHooks implements LeftHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadLeft, a restart skips the stored rows.
 	UnimplementedLeftHooks struct{}
 	// RightKey is the key "right.{id}" in bucket "edge".
 	RightKey struct{ ID string }
@@ -79,15 +79,15 @@ type (
 	RightPrefix = runtime.Prefix[RightKey]
 	// RightOption configures the table for a program that uses package runtime directly.
 	RightOption = runtime.TableOption
-	// RightHooks is for WithRightHooks; see also fold.Follow. Embed UnimplementedRightHooks, or use RightHookFuncs.
+	// RightHooks is for WithRightHooks; see also fold.Follow. Implement both methods, or use RightHookFuncs.
 	RightHooks interface {
 		LoadRight(context.Context, RightRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyRight(context.Context, []RightEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedRightHooks()
 	}
 	// RightHookFuncs implements RightHooks with two functions. Either may be nil.
 	RightHookFuncs runtime.Hooks[RightKey, *pairsv1.Right]
-	// UnimplementedRightHooks implements RightHooks with methods that do nothing.
+	// UnimplementedRightHooks implements RightHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadRight, a restart skips the stored rows.
 	UnimplementedRightHooks struct{}
 )
 
@@ -244,9 +244,6 @@ func (UnimplementedLeftHooks) LoadLeft(context.Context, LeftRows) error { return
 // ApplyLeft does nothing.
 func (UnimplementedLeftHooks) ApplyLeft(context.Context, []LeftEvent) error { return nil }
 
-func (UnimplementedLeftHooks) mustEmbedUnimplementedLeftHooks() {}
-func (LeftHookFuncs) mustEmbedUnimplementedLeftHooks()          {}
-
 // LoadLeft calls h.Load, unless that is nil.
 func (h LeftHookFuncs) LoadLeft(ctx context.Context, rows LeftRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -399,9 +396,6 @@ func (UnimplementedRightHooks) LoadRight(context.Context, RightRows) error { ret
 
 // ApplyRight does nothing.
 func (UnimplementedRightHooks) ApplyRight(context.Context, []RightEvent) error { return nil }
-
-func (UnimplementedRightHooks) mustEmbedUnimplementedRightHooks() {}
-func (RightHookFuncs) mustEmbedUnimplementedRightHooks()          {}
 
 // LoadRight calls h.Load, unless that is nil.
 func (h RightHookFuncs) LoadRight(ctx context.Context, rows RightRows) error {

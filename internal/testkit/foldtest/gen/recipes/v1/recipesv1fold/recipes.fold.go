@@ -41,15 +41,15 @@ type (
 	RoutePrefix = runtime.Prefix[RouteKey]
 	// RouteOption configures the table for a program that uses package runtime directly.
 	RouteOption = runtime.TableOption
-	// RouteHooks is for WithRouteHooks; see also fold.Follow. Embed UnimplementedRouteHooks, or use RouteHookFuncs.
+	// RouteHooks is for WithRouteHooks; see also fold.Follow. Implement both methods, or use RouteHookFuncs.
 	RouteHooks interface {
 		LoadRoute(context.Context, RouteRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyRoute(context.Context, []RouteEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedRouteHooks()
 	}
 	// RouteHookFuncs implements RouteHooks with two functions. Either may be nil.
 	RouteHookFuncs runtime.Hooks[RouteKey, *recipesv1.Route]
-	// UnimplementedRouteHooks implements RouteHooks with methods that do nothing.
+	// UnimplementedRouteHooks implements RouteHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadRoute, a restart skips the stored rows.
 	UnimplementedRouteHooks struct{}
 	// RouteV2Key is the key "route.{tenant}.{host}" in bucket "recipes".
 	RouteV2Key struct{ Tenant, Host string }
@@ -79,15 +79,15 @@ type (
 	RouteV2Prefix = runtime.Prefix[RouteV2Key]
 	// RouteV2Option configures the table for a program that uses package runtime directly.
 	RouteV2Option = runtime.TableOption
-	// RouteV2Hooks is for WithRouteV2Hooks; see also fold.Follow. Embed UnimplementedRouteV2Hooks, or use RouteV2HookFuncs.
+	// RouteV2Hooks is for WithRouteV2Hooks; see also fold.Follow. Implement both methods, or use RouteV2HookFuncs.
 	RouteV2Hooks interface {
 		LoadRouteV2(context.Context, RouteV2Rows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyRouteV2(context.Context, []RouteV2Event) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedRouteV2Hooks()
 	}
 	// RouteV2HookFuncs implements RouteV2Hooks with two functions. Either may be nil.
 	RouteV2HookFuncs runtime.Hooks[RouteV2Key, *recipesv1.RouteV2]
-	// UnimplementedRouteV2Hooks implements RouteV2Hooks with methods that do nothing.
+	// UnimplementedRouteV2Hooks implements RouteV2Hooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadRouteV2, a restart skips the stored rows.
 	UnimplementedRouteV2Hooks struct{}
 	// NoteKey is the key "note.{id}" in bucket "recipes".
 	NoteKey struct{ ID string }
@@ -117,15 +117,15 @@ type (
 	NotePrefix = runtime.Prefix[NoteKey]
 	// NoteOption configures the table for a program that uses package runtime directly.
 	NoteOption = runtime.TableOption
-	// NoteHooks is for WithNoteHooks; see also fold.Follow. Embed UnimplementedNoteHooks, or use NoteHookFuncs.
+	// NoteHooks is for WithNoteHooks; see also fold.Follow. Implement both methods, or use NoteHookFuncs.
 	NoteHooks interface {
 		LoadNote(context.Context, NoteRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyNote(context.Context, []NoteEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedNoteHooks()
 	}
 	// NoteHookFuncs implements NoteHooks with two functions. Either may be nil.
 	NoteHookFuncs runtime.Hooks[NoteKey, *recipesv1.Note]
-	// UnimplementedNoteHooks implements NoteHooks with methods that do nothing.
+	// UnimplementedNoteHooks implements NoteHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadNote, a restart skips the stored rows.
 	UnimplementedNoteHooks struct{}
 )
 
@@ -280,9 +280,6 @@ func (UnimplementedRouteHooks) LoadRoute(context.Context, RouteRows) error { ret
 
 // ApplyRoute does nothing.
 func (UnimplementedRouteHooks) ApplyRoute(context.Context, []RouteEvent) error { return nil }
-
-func (UnimplementedRouteHooks) mustEmbedUnimplementedRouteHooks() {}
-func (RouteHookFuncs) mustEmbedUnimplementedRouteHooks()          {}
 
 // LoadRoute calls h.Load, unless that is nil.
 func (h RouteHookFuncs) LoadRoute(ctx context.Context, rows RouteRows) error {
@@ -444,9 +441,6 @@ func (UnimplementedRouteV2Hooks) LoadRouteV2(context.Context, RouteV2Rows) error
 // ApplyRouteV2 does nothing.
 func (UnimplementedRouteV2Hooks) ApplyRouteV2(context.Context, []RouteV2Event) error { return nil }
 
-func (UnimplementedRouteV2Hooks) mustEmbedUnimplementedRouteV2Hooks() {}
-func (RouteV2HookFuncs) mustEmbedUnimplementedRouteV2Hooks()          {}
-
 // LoadRouteV2 calls h.Load, unless that is nil.
 func (h RouteV2HookFuncs) LoadRouteV2(ctx context.Context, rows RouteV2Rows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -599,9 +593,6 @@ func (UnimplementedNoteHooks) LoadNote(context.Context, NoteRows) error { return
 
 // ApplyNote does nothing.
 func (UnimplementedNoteHooks) ApplyNote(context.Context, []NoteEvent) error { return nil }
-
-func (UnimplementedNoteHooks) mustEmbedUnimplementedNoteHooks() {}
-func (NoteHookFuncs) mustEmbedUnimplementedNoteHooks()          {}
 
 // LoadNote calls h.Load, unless that is nil.
 func (h NoteHookFuncs) LoadNote(ctx context.Context, rows NoteRows) error {

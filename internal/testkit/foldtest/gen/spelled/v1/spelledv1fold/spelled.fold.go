@@ -50,15 +50,15 @@ type (
 	SitePrefix = runtime.Prefix[SiteKey]
 	// SiteOption configures the table for a program that uses package runtime directly.
 	SiteOption = runtime.TableOption
-	// SiteHooks is for WithSiteHooks; see also fold.Follow. Embed UnimplementedSiteHooks, or use SiteHookFuncs.
+	// SiteHooks is for WithSiteHooks; see also fold.Follow. Implement both methods, or use SiteHookFuncs.
 	SiteHooks interface {
 		LoadSite(context.Context, SiteRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplySite(context.Context, []SiteEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedSiteHooks()
 	}
 	// SiteHookFuncs implements SiteHooks with two functions. Either may be nil.
 	SiteHookFuncs runtime.Hooks[SiteKey, *spelledv1.Site]
-	// UnimplementedSiteHooks implements SiteHooks with methods that do nothing.
+	// UnimplementedSiteHooks implements SiteHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadSite, a restart skips the stored rows.
 	UnimplementedSiteHooks struct{}
 	// PageKey is the key "page.{host}.at.{path...}" in bucket "spelled".
 	PageKey struct{ Host, Path string }
@@ -88,15 +88,15 @@ type (
 	PagePrefix = runtime.Prefix[PageKey]
 	// PageOption configures the table for a program that uses package runtime directly.
 	PageOption = runtime.TableOption
-	// PageHooks is for WithPageHooks; see also fold.Follow. Embed UnimplementedPageHooks, or use PageHookFuncs.
+	// PageHooks is for WithPageHooks; see also fold.Follow. Implement both methods, or use PageHookFuncs.
 	PageHooks interface {
 		LoadPage(context.Context, PageRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyPage(context.Context, []PageEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedPageHooks()
 	}
 	// PageHookFuncs implements PageHooks with two functions. Either may be nil.
 	PageHookFuncs runtime.Hooks[PageKey, *spelledv1.Page]
-	// UnimplementedPageHooks implements PageHooks with methods that do nothing.
+	// UnimplementedPageHooks implements PageHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadPage, a restart skips the stored rows.
 	UnimplementedPageHooks struct{}
 	// ZoneKey is the key "zone.{spec.host...}" in bucket "spelled".
 	ZoneKey struct{ SpecHost string }
@@ -126,15 +126,15 @@ type (
 	ZonePrefix = runtime.Prefix[ZoneKey]
 	// ZoneOption configures the table for a program that uses package runtime directly.
 	ZoneOption = runtime.TableOption
-	// ZoneHooks is for WithZoneHooks; see also fold.Follow. Embed UnimplementedZoneHooks, or use ZoneHookFuncs.
+	// ZoneHooks is for WithZoneHooks; see also fold.Follow. Implement both methods, or use ZoneHookFuncs.
 	ZoneHooks interface {
 		LoadZone(context.Context, ZoneRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyZone(context.Context, []ZoneEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedZoneHooks()
 	}
 	// ZoneHookFuncs implements ZoneHooks with two functions. Either may be nil.
 	ZoneHookFuncs runtime.Hooks[ZoneKey, *spelledv1.Zone]
-	// UnimplementedZoneHooks implements ZoneHooks with methods that do nothing.
+	// UnimplementedZoneHooks implements ZoneHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadZone, a restart skips the stored rows.
 	UnimplementedZoneHooks struct{}
 	// LooseKey is the key "loose.{tenant}.{host}.{id}.{path...}" in bucket "spelled".
 	LooseKey struct {
@@ -168,15 +168,15 @@ type (
 	LoosePrefix = runtime.Prefix[LooseKey]
 	// LooseOption configures the table for a program that uses package runtime directly.
 	LooseOption = runtime.TableOption
-	// LooseHooks is for WithLooseHooks; see also fold.Follow. Embed UnimplementedLooseHooks, or use LooseHookFuncs.
+	// LooseHooks is for WithLooseHooks; see also fold.Follow. Implement both methods, or use LooseHookFuncs.
 	LooseHooks interface {
 		LoadLoose(context.Context, LooseRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyLoose(context.Context, []LooseEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedLooseHooks()
 	}
 	// LooseHookFuncs implements LooseHooks with two functions. Either may be nil.
 	LooseHookFuncs runtime.Hooks[LooseKey, *spelledv1.Loose]
-	// UnimplementedLooseHooks implements LooseHooks with methods that do nothing.
+	// UnimplementedLooseHooks implements LooseHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadLoose, a restart skips the stored rows.
 	UnimplementedLooseHooks struct{}
 	// TotalKey is the key "total.{host}" in the projection of stream "visits".
 	TotalKey struct{ Host string }
@@ -200,15 +200,15 @@ type (
 	TotalPrefix = runtime.Prefix[TotalKey]
 	// TotalOption configures the table for a program that uses package runtime directly.
 	TotalOption = runtime.TableOption
-	// TotalHooks is for WithTotalHooks; see also fold.Follow. Embed UnimplementedTotalHooks, or use TotalHookFuncs.
+	// TotalHooks is for WithTotalHooks; see also fold.Follow. Implement both methods, or use TotalHookFuncs.
 	TotalHooks interface {
 		LoadTotal(context.Context, TotalRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyTotal(context.Context, []TotalEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedTotalHooks()
 	}
 	// TotalHookFuncs implements TotalHooks with two functions. Either may be nil.
 	TotalHookFuncs runtime.Hooks[TotalKey, *spelledv1.Total]
-	// UnimplementedTotalHooks implements TotalHooks with methods that do nothing.
+	// UnimplementedTotalHooks implements TotalHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadTotal, a restart skips the stored rows.
 	UnimplementedTotalHooks struct{}
 	// VisitsStream appends and reads the records of stream "visits".
 	VisitsStream = foldstream.Stream[*spelledv1.Visit]
@@ -438,9 +438,6 @@ func (UnimplementedSiteHooks) LoadSite(context.Context, SiteRows) error { return
 // ApplySite does nothing.
 func (UnimplementedSiteHooks) ApplySite(context.Context, []SiteEvent) error { return nil }
 
-func (UnimplementedSiteHooks) mustEmbedUnimplementedSiteHooks() {}
-func (SiteHookFuncs) mustEmbedUnimplementedSiteHooks()          {}
-
 // LoadSite calls h.Load, unless that is nil.
 func (h SiteHookFuncs) LoadSite(ctx context.Context, rows SiteRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -603,9 +600,6 @@ func (UnimplementedPageHooks) LoadPage(context.Context, PageRows) error { return
 // ApplyPage does nothing.
 func (UnimplementedPageHooks) ApplyPage(context.Context, []PageEvent) error { return nil }
 
-func (UnimplementedPageHooks) mustEmbedUnimplementedPageHooks() {}
-func (PageHookFuncs) mustEmbedUnimplementedPageHooks()          {}
-
 // LoadPage calls h.Load, unless that is nil.
 func (h PageHookFuncs) LoadPage(ctx context.Context, rows PageRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -759,9 +753,6 @@ func (UnimplementedZoneHooks) LoadZone(context.Context, ZoneRows) error { return
 
 // ApplyZone does nothing.
 func (UnimplementedZoneHooks) ApplyZone(context.Context, []ZoneEvent) error { return nil }
-
-func (UnimplementedZoneHooks) mustEmbedUnimplementedZoneHooks() {}
-func (ZoneHookFuncs) mustEmbedUnimplementedZoneHooks()          {}
 
 // LoadZone calls h.Load, unless that is nil.
 func (h ZoneHookFuncs) LoadZone(ctx context.Context, rows ZoneRows) error {
@@ -957,9 +948,6 @@ func (UnimplementedLooseHooks) LoadLoose(context.Context, LooseRows) error { ret
 // ApplyLoose does nothing.
 func (UnimplementedLooseHooks) ApplyLoose(context.Context, []LooseEvent) error { return nil }
 
-func (UnimplementedLooseHooks) mustEmbedUnimplementedLooseHooks() {}
-func (LooseHookFuncs) mustEmbedUnimplementedLooseHooks()          {}
-
 // LoadLoose calls h.Load, unless that is nil.
 func (h LooseHookFuncs) LoadLoose(ctx context.Context, rows LooseRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -1058,9 +1046,6 @@ func (UnimplementedTotalHooks) LoadTotal(context.Context, TotalRows) error { ret
 
 // ApplyTotal does nothing.
 func (UnimplementedTotalHooks) ApplyTotal(context.Context, []TotalEvent) error { return nil }
-
-func (UnimplementedTotalHooks) mustEmbedUnimplementedTotalHooks() {}
-func (TotalHookFuncs) mustEmbedUnimplementedTotalHooks()          {}
 
 // LoadTotal calls h.Load, unless that is nil.
 func (h TotalHookFuncs) LoadTotal(ctx context.Context, rows TotalRows) error {

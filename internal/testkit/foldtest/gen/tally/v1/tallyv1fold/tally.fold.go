@@ -72,15 +72,15 @@ type (
 	CounterPrefix = runtime.Prefix[CounterKey]
 	// CounterOption configures the table for a program that uses package runtime directly.
 	CounterOption = runtime.TableOption
-	// CounterHooks is for WithCounterHooks; see also fold.Follow. Embed UnimplementedCounterHooks, or use CounterHookFuncs.
+	// CounterHooks is for WithCounterHooks; see also fold.Follow. Implement both methods, or use CounterHookFuncs.
 	CounterHooks interface {
 		LoadCounter(context.Context, CounterRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyCounter(context.Context, []CounterEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedCounterHooks()
 	}
 	// CounterHookFuncs implements CounterHooks with two functions. Either may be nil.
 	CounterHookFuncs runtime.Hooks[CounterKey, *tallyv1.Counter]
-	// UnimplementedCounterHooks implements CounterHooks with methods that do nothing.
+	// UnimplementedCounterHooks implements CounterHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadCounter, a restart skips the stored rows.
 	UnimplementedCounterHooks struct{}
 	// NoteKey is the key "note.{author}.{number}" in the projection of stream "strict".
 	NoteKey struct {
@@ -107,15 +107,15 @@ type (
 	NotePrefix = runtime.Prefix[NoteKey]
 	// NoteOption configures the table for a program that uses package runtime directly.
 	NoteOption = runtime.TableOption
-	// NoteHooks is for WithNoteHooks; see also fold.Follow. Embed UnimplementedNoteHooks, or use NoteHookFuncs.
+	// NoteHooks is for WithNoteHooks; see also fold.Follow. Implement both methods, or use NoteHookFuncs.
 	NoteHooks interface {
 		LoadNote(context.Context, NoteRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyNote(context.Context, []NoteEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedNoteHooks()
 	}
 	// NoteHookFuncs implements NoteHooks with two functions. Either may be nil.
 	NoteHookFuncs runtime.Hooks[NoteKey, *tallyv1.Note]
-	// UnimplementedNoteHooks implements NoteHooks with methods that do nothing.
+	// UnimplementedNoteHooks implements NoteHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadNote, a restart skips the stored rows.
 	UnimplementedNoteHooks struct{}
 	// PageKey is the key "page.{id}" in the projection of stream "hits".
 	PageKey struct{ ID uint32 }
@@ -139,15 +139,15 @@ type (
 	PagePrefix = runtime.Prefix[PageKey]
 	// PageOption configures the table for a program that uses package runtime directly.
 	PageOption = runtime.TableOption
-	// PageHooks is for WithPageHooks; see also fold.Follow. Embed UnimplementedPageHooks, or use PageHookFuncs.
+	// PageHooks is for WithPageHooks; see also fold.Follow. Implement both methods, or use PageHookFuncs.
 	PageHooks interface {
 		LoadPage(context.Context, PageRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyPage(context.Context, []PageEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedPageHooks()
 	}
 	// PageHookFuncs implements PageHooks with two functions. Either may be nil.
 	PageHookFuncs runtime.Hooks[PageKey, *tallyv1.Page]
-	// UnimplementedPageHooks implements PageHooks with methods that do nothing.
+	// UnimplementedPageHooks implements PageHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadPage, a restart skips the stored rows.
 	UnimplementedPageHooks struct{}
 	// ClaimKey is the key "claim.{domain}" in the projection of stream "claims".
 	ClaimKey struct{ Domain string }
@@ -171,15 +171,15 @@ type (
 	ClaimPrefix = runtime.Prefix[ClaimKey]
 	// ClaimOption configures the table for a program that uses package runtime directly.
 	ClaimOption = runtime.TableOption
-	// ClaimHooks is for WithClaimHooks; see also fold.Follow. Embed UnimplementedClaimHooks, or use ClaimHookFuncs.
+	// ClaimHooks is for WithClaimHooks; see also fold.Follow. Implement both methods, or use ClaimHookFuncs.
 	ClaimHooks interface {
 		LoadClaim(context.Context, ClaimRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyClaim(context.Context, []ClaimEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedClaimHooks()
 	}
 	// ClaimHookFuncs implements ClaimHooks with two functions. Either may be nil.
 	ClaimHookFuncs runtime.Hooks[ClaimKey, *tallyv1.Claim]
-	// UnimplementedClaimHooks implements ClaimHooks with methods that do nothing.
+	// UnimplementedClaimHooks implements ClaimHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadClaim, a restart skips the stored rows.
 	UnimplementedClaimHooks struct{}
 	// TallyStream appends and reads the records of stream "tally".
 	TallyStream = foldstream.Stream[*tallyv1.Change]
@@ -381,9 +381,6 @@ func (UnimplementedCounterHooks) LoadCounter(context.Context, CounterRows) error
 // ApplyCounter does nothing.
 func (UnimplementedCounterHooks) ApplyCounter(context.Context, []CounterEvent) error { return nil }
 
-func (UnimplementedCounterHooks) mustEmbedUnimplementedCounterHooks() {}
-func (CounterHookFuncs) mustEmbedUnimplementedCounterHooks()          {}
-
 // LoadCounter calls h.Load, unless that is nil.
 func (h CounterHookFuncs) LoadCounter(ctx context.Context, rows CounterRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -475,9 +472,6 @@ func (UnimplementedNoteHooks) LoadNote(context.Context, NoteRows) error { return
 
 // ApplyNote does nothing.
 func (UnimplementedNoteHooks) ApplyNote(context.Context, []NoteEvent) error { return nil }
-
-func (UnimplementedNoteHooks) mustEmbedUnimplementedNoteHooks() {}
-func (NoteHookFuncs) mustEmbedUnimplementedNoteHooks()          {}
 
 // LoadNote calls h.Load, unless that is nil.
 func (h NoteHookFuncs) LoadNote(ctx context.Context, rows NoteRows) error {
@@ -577,9 +571,6 @@ func (UnimplementedPageHooks) LoadPage(context.Context, PageRows) error { return
 
 // ApplyPage does nothing.
 func (UnimplementedPageHooks) ApplyPage(context.Context, []PageEvent) error { return nil }
-
-func (UnimplementedPageHooks) mustEmbedUnimplementedPageHooks() {}
-func (PageHookFuncs) mustEmbedUnimplementedPageHooks()          {}
 
 // LoadPage calls h.Load, unless that is nil.
 func (h PageHookFuncs) LoadPage(ctx context.Context, rows PageRows) error {
@@ -697,9 +688,6 @@ func (UnimplementedClaimHooks) LoadClaim(context.Context, ClaimRows) error { ret
 
 // ApplyClaim does nothing.
 func (UnimplementedClaimHooks) ApplyClaim(context.Context, []ClaimEvent) error { return nil }
-
-func (UnimplementedClaimHooks) mustEmbedUnimplementedClaimHooks() {}
-func (ClaimHookFuncs) mustEmbedUnimplementedClaimHooks()          {}
 
 // LoadClaim calls h.Load, unless that is nil.
 func (h ClaimHookFuncs) LoadClaim(ctx context.Context, rows ClaimRows) error {

@@ -42,15 +42,15 @@ type (
 	ThingPrefix = runtime.Prefix[ThingKey]
 	// ThingOption configures the table for a program that uses package runtime directly.
 	ThingOption = runtime.TableOption
-	// ThingHooks is for WithThingHooks; see also fold.Follow. Embed UnimplementedThingHooks, or use ThingHookFuncs.
+	// ThingHooks is for WithThingHooks; see also fold.Follow. Implement both methods, or use ThingHookFuncs.
 	ThingHooks interface {
 		LoadThing(context.Context, ThingRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyThing(context.Context, []ThingEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedThingHooks()
 	}
 	// ThingHookFuncs implements ThingHooks with two functions. Either may be nil.
 	ThingHookFuncs runtime.Hooks[ThingKey, *Thing]
-	// UnimplementedThingHooks implements ThingHooks with methods that do nothing.
+	// UnimplementedThingHooks implements ThingHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadThing, a restart skips the stored rows.
 	UnimplementedThingHooks struct{}
 )
 
@@ -202,9 +202,6 @@ func (UnimplementedThingHooks) LoadThing(context.Context, ThingRows) error { ret
 
 // ApplyThing does nothing.
 func (UnimplementedThingHooks) ApplyThing(context.Context, []ThingEvent) error { return nil }
-
-func (UnimplementedThingHooks) mustEmbedUnimplementedThingHooks() {}
-func (ThingHookFuncs) mustEmbedUnimplementedThingHooks()          {}
 
 // LoadThing calls h.Load, unless that is nil.
 func (h ThingHookFuncs) LoadThing(ctx context.Context, rows ThingRows) error {

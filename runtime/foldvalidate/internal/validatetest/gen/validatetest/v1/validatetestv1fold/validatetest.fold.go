@@ -40,15 +40,15 @@ type (
 	AccountPrefix = runtime.Prefix[AccountKey]
 	// AccountOption configures the table for a program that uses package runtime directly.
 	AccountOption = runtime.TableOption
-	// AccountHooks is for WithAccountHooks; see also fold.Follow. Embed UnimplementedAccountHooks, or use AccountHookFuncs.
+	// AccountHooks is for WithAccountHooks; see also fold.Follow. Implement both methods, or use AccountHookFuncs.
 	AccountHooks interface {
 		LoadAccount(context.Context, AccountRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyAccount(context.Context, []AccountEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedAccountHooks()
 	}
 	// AccountHookFuncs implements AccountHooks with two functions. Either may be nil.
 	AccountHookFuncs runtime.Hooks[AccountKey, *validatetestv1.Account]
-	// UnimplementedAccountHooks implements AccountHooks with methods that do nothing.
+	// UnimplementedAccountHooks implements AccountHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadAccount, a restart skips the stored rows.
 	UnimplementedAccountHooks struct{}
 	// SecretKey is the key "secret.{id}" in bucket "test".
 	SecretKey struct{ ID string }
@@ -78,15 +78,15 @@ type (
 	SecretPrefix = runtime.Prefix[SecretKey]
 	// SecretOption configures the table for a program that uses package runtime directly.
 	SecretOption = runtime.TableOption
-	// SecretHooks is for WithSecretHooks; see also fold.Follow. Embed UnimplementedSecretHooks, or use SecretHookFuncs.
+	// SecretHooks is for WithSecretHooks; see also fold.Follow. Implement both methods, or use SecretHookFuncs.
 	SecretHooks interface {
 		LoadSecret(context.Context, SecretRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplySecret(context.Context, []SecretEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedSecretHooks()
 	}
 	// SecretHookFuncs implements SecretHooks with two functions. Either may be nil.
 	SecretHookFuncs runtime.Hooks[SecretKey, *validatetestv1.Secret]
-	// UnimplementedSecretHooks implements SecretHooks with methods that do nothing.
+	// UnimplementedSecretHooks implements SecretHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadSecret, a restart skips the stored rows.
 	UnimplementedSecretHooks struct{}
 	// BrokenKey is the key "broken.{id}" in bucket "test".
 	BrokenKey struct{ ID string }
@@ -116,15 +116,15 @@ type (
 	BrokenPrefix = runtime.Prefix[BrokenKey]
 	// BrokenOption configures the table for a program that uses package runtime directly.
 	BrokenOption = runtime.TableOption
-	// BrokenHooks is for WithBrokenHooks; see also fold.Follow. Embed UnimplementedBrokenHooks, or use BrokenHookFuncs.
+	// BrokenHooks is for WithBrokenHooks; see also fold.Follow. Implement both methods, or use BrokenHookFuncs.
 	BrokenHooks interface {
 		LoadBroken(context.Context, BrokenRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyBroken(context.Context, []BrokenEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedBrokenHooks()
 	}
 	// BrokenHookFuncs implements BrokenHooks with two functions. Either may be nil.
 	BrokenHookFuncs runtime.Hooks[BrokenKey, *validatetestv1.Broken]
-	// UnimplementedBrokenHooks implements BrokenHooks with methods that do nothing.
+	// UnimplementedBrokenHooks implements BrokenHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadBroken, a restart skips the stored rows.
 	UnimplementedBrokenHooks struct{}
 )
 
@@ -284,9 +284,6 @@ func (UnimplementedAccountHooks) LoadAccount(context.Context, AccountRows) error
 // ApplyAccount does nothing.
 func (UnimplementedAccountHooks) ApplyAccount(context.Context, []AccountEvent) error { return nil }
 
-func (UnimplementedAccountHooks) mustEmbedUnimplementedAccountHooks() {}
-func (AccountHookFuncs) mustEmbedUnimplementedAccountHooks()          {}
-
 // LoadAccount calls h.Load, unless that is nil.
 func (h AccountHookFuncs) LoadAccount(ctx context.Context, rows AccountRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -442,9 +439,6 @@ func (UnimplementedSecretHooks) LoadSecret(context.Context, SecretRows) error { 
 // ApplySecret does nothing.
 func (UnimplementedSecretHooks) ApplySecret(context.Context, []SecretEvent) error { return nil }
 
-func (UnimplementedSecretHooks) mustEmbedUnimplementedSecretHooks() {}
-func (SecretHookFuncs) mustEmbedUnimplementedSecretHooks()          {}
-
 // LoadSecret calls h.Load, unless that is nil.
 func (h SecretHookFuncs) LoadSecret(ctx context.Context, rows SecretRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -599,9 +593,6 @@ func (UnimplementedBrokenHooks) LoadBroken(context.Context, BrokenRows) error { 
 
 // ApplyBroken does nothing.
 func (UnimplementedBrokenHooks) ApplyBroken(context.Context, []BrokenEvent) error { return nil }
-
-func (UnimplementedBrokenHooks) mustEmbedUnimplementedBrokenHooks() {}
-func (BrokenHookFuncs) mustEmbedUnimplementedBrokenHooks()          {}
 
 // LoadBroken calls h.Load, unless that is nil.
 func (h BrokenHookFuncs) LoadBroken(ctx context.Context, rows BrokenRows) error {

@@ -41,15 +41,15 @@ type (
 	HostPrefix = runtime.Prefix[HostKey]
 	// HostOption configures the table for a program that uses package runtime directly.
 	HostOption = runtime.TableOption
-	// HostHooks is for WithHostHooks; see also fold.Follow. Embed UnimplementedHostHooks, or use HostHookFuncs.
+	// HostHooks is for WithHostHooks; see also fold.Follow. Implement both methods, or use HostHookFuncs.
 	HostHooks interface {
 		LoadHost(context.Context, HostRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyHost(context.Context, []HostEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedHostHooks()
 	}
 	// HostHookFuncs implements HostHooks with two functions. Either may be nil.
 	HostHookFuncs runtime.Hooks[HostKey, *basicv1.Host]
-	// UnimplementedHostHooks implements HostHooks with methods that do nothing.
+	// UnimplementedHostHooks implements HostHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadHost, a restart skips the stored rows.
 	UnimplementedHostHooks struct{}
 	// Host_SlotKey is the key "slot.{host_id}.{index}" in bucket "edge".
 	Host_SlotKey struct {
@@ -82,15 +82,15 @@ type (
 	Host_SlotPrefix = runtime.Prefix[Host_SlotKey]
 	// Host_SlotOption configures the table for a program that uses package runtime directly.
 	Host_SlotOption = runtime.TableOption
-	// Host_SlotHooks is for WithHost_SlotHooks; see also fold.Follow. Embed UnimplementedHost_SlotHooks, or use Host_SlotHookFuncs.
+	// Host_SlotHooks is for WithHost_SlotHooks; see also fold.Follow. Implement both methods, or use Host_SlotHookFuncs.
 	Host_SlotHooks interface {
 		LoadHost_Slot(context.Context, Host_SlotRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyHost_Slot(context.Context, []Host_SlotEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedHost_SlotHooks()
 	}
 	// Host_SlotHookFuncs implements Host_SlotHooks with two functions. Either may be nil.
 	Host_SlotHookFuncs runtime.Hooks[Host_SlotKey, *basicv1.Host_Slot]
-	// UnimplementedHost_SlotHooks implements Host_SlotHooks with methods that do nothing.
+	// UnimplementedHost_SlotHooks implements Host_SlotHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadHost_Slot, a restart skips the stored rows.
 	UnimplementedHost_SlotHooks struct{}
 	// OriginKey is the key "origin.{name}" in bucket "edge".
 	OriginKey struct{ Label string }
@@ -119,15 +119,15 @@ type (
 	OriginPrefix = runtime.Prefix[OriginKey]
 	// OriginOption configures the table for a program that uses package runtime directly.
 	OriginOption = runtime.TableOption
-	// OriginHooks is for WithOriginHooks; see also fold.Follow. Embed UnimplementedOriginHooks, or use OriginHookFuncs.
+	// OriginHooks is for WithOriginHooks; see also fold.Follow. Implement both methods, or use OriginHookFuncs.
 	OriginHooks interface {
 		LoadOrigin(context.Context, OriginRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyOrigin(context.Context, []OriginEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedOriginHooks()
 	}
 	// OriginHookFuncs implements OriginHooks with two functions. Either may be nil.
 	OriginHookFuncs runtime.Hooks[OriginKey, *basicv1.HttpOrigin]
-	// UnimplementedOriginHooks implements OriginHooks with methods that do nothing.
+	// UnimplementedOriginHooks implements OriginHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadOrigin, a restart skips the stored rows.
 	UnimplementedOriginHooks struct{}
 )
 
@@ -285,9 +285,6 @@ func (UnimplementedHostHooks) LoadHost(context.Context, HostRows) error { return
 
 // ApplyHost does nothing.
 func (UnimplementedHostHooks) ApplyHost(context.Context, []HostEvent) error { return nil }
-
-func (UnimplementedHostHooks) mustEmbedUnimplementedHostHooks() {}
-func (HostHookFuncs) mustEmbedUnimplementedHostHooks()          {}
 
 // LoadHost calls h.Load, unless that is nil.
 func (h HostHookFuncs) LoadHost(ctx context.Context, rows HostRows) error {
@@ -453,9 +450,6 @@ func (UnimplementedHost_SlotHooks) ApplyHost_Slot(context.Context, []Host_SlotEv
 	return nil
 }
 
-func (UnimplementedHost_SlotHooks) mustEmbedUnimplementedHost_SlotHooks() {}
-func (Host_SlotHookFuncs) mustEmbedUnimplementedHost_SlotHooks()          {}
-
 // LoadHost_Slot calls h.Load, unless that is nil.
 func (h Host_SlotHookFuncs) LoadHost_Slot(ctx context.Context, rows Host_SlotRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -610,9 +604,6 @@ func (UnimplementedOriginHooks) LoadOrigin(context.Context, OriginRows) error { 
 
 // ApplyOrigin does nothing.
 func (UnimplementedOriginHooks) ApplyOrigin(context.Context, []OriginEvent) error { return nil }
-
-func (UnimplementedOriginHooks) mustEmbedUnimplementedOriginHooks() {}
-func (OriginHookFuncs) mustEmbedUnimplementedOriginHooks()          {}
 
 // LoadOrigin calls h.Load, unless that is nil.
 func (h OriginHookFuncs) LoadOrigin(ctx context.Context, rows OriginRows) error {

@@ -40,15 +40,15 @@ type (
 	UserPrefix = runtime.Prefix[UserKey]
 	// UserOption configures the table for a program that uses package runtime directly.
 	UserOption = runtime.TableOption
-	// UserHooks is for WithUserHooks; see also fold.Follow. Embed UnimplementedUserHooks, or use UserHookFuncs.
+	// UserHooks is for WithUserHooks; see also fold.Follow. Implement both methods, or use UserHookFuncs.
 	UserHooks interface {
 		LoadUser(context.Context, UserRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyUser(context.Context, []UserEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedUserHooks()
 	}
 	// UserHookFuncs implements UserHooks with two functions. Either may be nil.
 	UserHookFuncs runtime.Hooks[UserKey, *basicv1.User]
-	// UnimplementedUserHooks implements UserHooks with methods that do nothing.
+	// UnimplementedUserHooks implements UserHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadUser, a restart skips the stored rows.
 	UnimplementedUserHooks struct{}
 )
 
@@ -197,9 +197,6 @@ func (UnimplementedUserHooks) LoadUser(context.Context, UserRows) error { return
 
 // ApplyUser does nothing.
 func (UnimplementedUserHooks) ApplyUser(context.Context, []UserEvent) error { return nil }
-
-func (UnimplementedUserHooks) mustEmbedUnimplementedUserHooks() {}
-func (UserHookFuncs) mustEmbedUnimplementedUserHooks()          {}
 
 // LoadUser calls h.Load, unless that is nil.
 func (h UserHookFuncs) LoadUser(ctx context.Context, rows UserRows) error {

@@ -43,15 +43,15 @@ type (
 	ItemPrefix = runtime.Prefix[ItemKey]
 	// ItemOption configures the table for a program that uses package runtime directly.
 	ItemOption = runtime.TableOption
-	// ItemHooks is for WithItemHooks; see also fold.Follow. Embed UnimplementedItemHooks, or use ItemHookFuncs.
+	// ItemHooks is for WithItemHooks; see also fold.Follow. Implement both methods, or use ItemHookFuncs.
 	ItemHooks interface {
 		LoadItem(context.Context, ItemRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyItem(context.Context, []ItemEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedItemHooks()
 	}
 	// ItemHookFuncs implements ItemHooks with two functions. Either may be nil.
 	ItemHookFuncs runtime.Hooks[ItemKey, *foldpb.Item]
-	// UnimplementedItemHooks implements ItemHooks with methods that do nothing.
+	// UnimplementedItemHooks implements ItemHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadItem, a restart skips the stored rows.
 	UnimplementedItemHooks struct{}
 )
 
@@ -203,9 +203,6 @@ func (UnimplementedItemHooks) LoadItem(context.Context, ItemRows) error { return
 
 // ApplyItem does nothing.
 func (UnimplementedItemHooks) ApplyItem(context.Context, []ItemEvent) error { return nil }
-
-func (UnimplementedItemHooks) mustEmbedUnimplementedItemHooks() {}
-func (ItemHookFuncs) mustEmbedUnimplementedItemHooks()          {}
 
 // LoadItem calls h.Load, unless that is nil.
 func (h ItemHookFuncs) LoadItem(ctx context.Context, rows ItemRows) error {

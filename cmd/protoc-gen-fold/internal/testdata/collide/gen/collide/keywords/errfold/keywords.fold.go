@@ -44,15 +44,15 @@ type (
 	WordPrefix = runtime.Prefix[WordKey]
 	// WordOption configures the table for a program that uses package runtime directly.
 	WordOption = runtime.TableOption
-	// WordHooks is for WithWordHooks; see also fold.Follow. Embed UnimplementedWordHooks, or use WordHookFuncs.
+	// WordHooks is for WithWordHooks; see also fold.Follow. Implement both methods, or use WordHookFuncs.
 	WordHooks interface {
 		LoadWord(context.Context, WordRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyWord(context.Context, []WordEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedWordHooks()
 	}
 	// WordHookFuncs implements WordHooks with two functions. Either may be nil.
 	WordHookFuncs runtime.Hooks[WordKey, *errpb.Word]
-	// UnimplementedWordHooks implements WordHooks with methods that do nothing.
+	// UnimplementedWordHooks implements WordHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadWord, a restart skips the stored rows.
 	UnimplementedWordHooks struct{}
 	// NameKey is the key "name.{id}.{iD}.{x_1}.{url_path}" in bucket "collide".
 	NameKey struct{ ID, Id, X1, URLPath string }
@@ -82,15 +82,15 @@ type (
 	NamePrefix = runtime.Prefix[NameKey]
 	// NameOption configures the table for a program that uses package runtime directly.
 	NameOption = runtime.TableOption
-	// NameHooks is for WithNameHooks; see also fold.Follow. Embed UnimplementedNameHooks, or use NameHookFuncs.
+	// NameHooks is for WithNameHooks; see also fold.Follow. Implement both methods, or use NameHookFuncs.
 	NameHooks interface {
 		LoadName(context.Context, NameRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyName(context.Context, []NameEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedNameHooks()
 	}
 	// NameHookFuncs implements NameHooks with two functions. Either may be nil.
 	NameHookFuncs runtime.Hooks[NameKey, *errpb.Name]
-	// UnimplementedNameHooks implements NameHooks with methods that do nothing.
+	// UnimplementedNameHooks implements NameHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadName, a restart skips the stored rows.
 	UnimplementedNameHooks struct{}
 	// ImportKey is the key "import.{fold}.{context}.{any}.{last}" in bucket "collide".
 	ImportKey struct {
@@ -125,15 +125,15 @@ type (
 	ImportPrefix = runtime.Prefix[ImportKey]
 	// ImportOption configures the table for a program that uses package runtime directly.
 	ImportOption = runtime.TableOption
-	// ImportHooks is for WithImportHooks; see also fold.Follow. Embed UnimplementedImportHooks, or use ImportHookFuncs.
+	// ImportHooks is for WithImportHooks; see also fold.Follow. Implement both methods, or use ImportHookFuncs.
 	ImportHooks interface {
 		LoadImport(context.Context, ImportRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyImport(context.Context, []ImportEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedImportHooks()
 	}
 	// ImportHookFuncs implements ImportHooks with two functions. Either may be nil.
 	ImportHookFuncs runtime.Hooks[ImportKey, *errpb.Import]
-	// UnimplementedImportHooks implements ImportHooks with methods that do nothing.
+	// UnimplementedImportHooks implements ImportHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadImport, a restart skips the stored rows.
 	UnimplementedImportHooks struct{}
 	// GetKey is the key "get.{reset}.{descriptor}" in bucket "collide".
 	GetKey struct{ Reset, Descriptor string }
@@ -162,15 +162,15 @@ type (
 	GetPrefix = runtime.Prefix[GetKey]
 	// GetOption configures the table for a program that uses package runtime directly.
 	GetOption = runtime.TableOption
-	// GetHooks is for WithGetHooks; see also fold.Follow. Embed UnimplementedGetHooks, or use GetHookFuncs.
+	// GetHooks is for WithGetHooks; see also fold.Follow. Implement both methods, or use GetHookFuncs.
 	GetHooks interface {
 		LoadGet(context.Context, GetRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyGet(context.Context, []GetEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedGetHooks()
 	}
 	// GetHookFuncs implements GetHooks with two functions. Either may be nil.
 	GetHookFuncs runtime.Hooks[GetKey, *errpb.Get]
-	// UnimplementedGetHooks implements GetHooks with methods that do nothing.
+	// UnimplementedGetHooks implements GetHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadGet, a restart skips the stored rows.
 	UnimplementedGetHooks struct{}
 )
 
@@ -352,9 +352,6 @@ func (UnimplementedWordHooks) LoadWord(context.Context, WordRows) error { return
 // ApplyWord does nothing.
 func (UnimplementedWordHooks) ApplyWord(context.Context, []WordEvent) error { return nil }
 
-func (UnimplementedWordHooks) mustEmbedUnimplementedWordHooks() {}
-func (WordHookFuncs) mustEmbedUnimplementedWordHooks()          {}
-
 // LoadWord calls h.Load, unless that is nil.
 func (h WordHookFuncs) LoadWord(ctx context.Context, rows WordRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -520,9 +517,6 @@ func (UnimplementedNameHooks) LoadName(context.Context, NameRows) error { return
 
 // ApplyName does nothing.
 func (UnimplementedNameHooks) ApplyName(context.Context, []NameEvent) error { return nil }
-
-func (UnimplementedNameHooks) mustEmbedUnimplementedNameHooks() {}
-func (NameHookFuncs) mustEmbedUnimplementedNameHooks()          {}
 
 // LoadName calls h.Load, unless that is nil.
 func (h NameHookFuncs) LoadName(ctx context.Context, rows NameRows) error {
@@ -695,9 +689,6 @@ func (UnimplementedImportHooks) LoadImport(context.Context, ImportRows) error { 
 // ApplyImport does nothing.
 func (UnimplementedImportHooks) ApplyImport(context.Context, []ImportEvent) error { return nil }
 
-func (UnimplementedImportHooks) mustEmbedUnimplementedImportHooks() {}
-func (ImportHookFuncs) mustEmbedUnimplementedImportHooks()          {}
-
 // LoadImport calls h.Load, unless that is nil.
 func (h ImportHookFuncs) LoadImport(ctx context.Context, rows ImportRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -853,9 +844,6 @@ func (UnimplementedGetHooks) LoadGet(context.Context, GetRows) error { return ni
 
 // ApplyGet does nothing.
 func (UnimplementedGetHooks) ApplyGet(context.Context, []GetEvent) error { return nil }
-
-func (UnimplementedGetHooks) mustEmbedUnimplementedGetHooks() {}
-func (GetHookFuncs) mustEmbedUnimplementedGetHooks()          {}
 
 // LoadGet calls h.Load, unless that is nil.
 func (h GetHookFuncs) LoadGet(ctx context.Context, rows GetRows) error {

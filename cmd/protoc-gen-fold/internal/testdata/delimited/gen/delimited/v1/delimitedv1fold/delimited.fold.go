@@ -40,15 +40,15 @@ type (
 	RunPrefix = runtime.Prefix[RunKey]
 	// RunOption configures the table for a program that uses package runtime directly.
 	RunOption = runtime.TableOption
-	// RunHooks is for WithRunHooks; see also fold.Follow. Embed UnimplementedRunHooks, or use RunHookFuncs.
+	// RunHooks is for WithRunHooks; see also fold.Follow. Implement both methods, or use RunHookFuncs.
 	RunHooks interface {
 		LoadRun(context.Context, RunRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyRun(context.Context, []RunEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedRunHooks()
 	}
 	// RunHookFuncs implements RunHooks with two functions. Either may be nil.
 	RunHookFuncs runtime.Hooks[RunKey, *delimitedv1.Run]
-	// UnimplementedRunHooks implements RunHooks with methods that do nothing.
+	// UnimplementedRunHooks implements RunHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadRun, a restart skips the stored rows.
 	UnimplementedRunHooks struct{}
 )
 
@@ -238,9 +238,6 @@ func (UnimplementedRunHooks) LoadRun(context.Context, RunRows) error { return ni
 
 // ApplyRun does nothing.
 func (UnimplementedRunHooks) ApplyRun(context.Context, []RunEvent) error { return nil }
-
-func (UnimplementedRunHooks) mustEmbedUnimplementedRunHooks() {}
-func (RunHookFuncs) mustEmbedUnimplementedRunHooks()          {}
 
 // LoadRun calls h.Load, unless that is nil.
 func (h RunHookFuncs) LoadRun(ctx context.Context, rows RunRows) error {

@@ -47,15 +47,15 @@ type (
 	EntryPrefix = runtime.Prefix[EntryKey]
 	// EntryOption configures the table for a program that uses package runtime directly.
 	EntryOption = runtime.TableOption
-	// EntryHooks is for WithEntryHooks; see also fold.Follow. Embed UnimplementedEntryHooks, or use EntryHookFuncs.
+	// EntryHooks is for WithEntryHooks; see also fold.Follow. Implement both methods, or use EntryHookFuncs.
 	EntryHooks interface {
 		LoadEntry(context.Context, EntryRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyEntry(context.Context, []EntryEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedEntryHooks()
 	}
 	// EntryHookFuncs implements EntryHooks with two functions. Either may be nil.
 	EntryHookFuncs runtime.Hooks[EntryKey, *fillv1.Entry]
-	// UnimplementedEntryHooks implements EntryHooks with methods that do nothing.
+	// UnimplementedEntryHooks implements EntryHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadEntry, a restart skips the stored rows.
 	UnimplementedEntryHooks struct{}
 	// OnlyKey is the key "only" in bucket "fill".
 	OnlyKey struct{}
@@ -84,15 +84,15 @@ type (
 	OnlyPrefix = runtime.Prefix[OnlyKey]
 	// OnlyOption configures the table for a program that uses package runtime directly.
 	OnlyOption = runtime.TableOption
-	// OnlyHooks is for WithOnlyHooks; see also fold.Follow. Embed UnimplementedOnlyHooks, or use OnlyHookFuncs.
+	// OnlyHooks is for WithOnlyHooks; see also fold.Follow. Implement both methods, or use OnlyHookFuncs.
 	OnlyHooks interface {
 		LoadOnly(context.Context, OnlyRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyOnly(context.Context, []OnlyEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedOnlyHooks()
 	}
 	// OnlyHookFuncs implements OnlyHooks with two functions. Either may be nil.
 	OnlyHookFuncs runtime.Hooks[OnlyKey, *fillv1.Only]
-	// UnimplementedOnlyHooks implements OnlyHooks with methods that do nothing.
+	// UnimplementedOnlyHooks implements OnlyHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadOnly, a restart skips the stored rows.
 	UnimplementedOnlyHooks struct{}
 )
 
@@ -281,9 +281,6 @@ func (UnimplementedEntryHooks) LoadEntry(context.Context, EntryRows) error { ret
 // ApplyEntry does nothing.
 func (UnimplementedEntryHooks) ApplyEntry(context.Context, []EntryEvent) error { return nil }
 
-func (UnimplementedEntryHooks) mustEmbedUnimplementedEntryHooks() {}
-func (EntryHookFuncs) mustEmbedUnimplementedEntryHooks()          {}
-
 // LoadEntry calls h.Load, unless that is nil.
 func (h EntryHookFuncs) LoadEntry(ctx context.Context, rows EntryRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -436,9 +433,6 @@ func (UnimplementedOnlyHooks) LoadOnly(context.Context, OnlyRows) error { return
 
 // ApplyOnly does nothing.
 func (UnimplementedOnlyHooks) ApplyOnly(context.Context, []OnlyEvent) error { return nil }
-
-func (UnimplementedOnlyHooks) mustEmbedUnimplementedOnlyHooks() {}
-func (OnlyHookFuncs) mustEmbedUnimplementedOnlyHooks()          {}
 
 // LoadOnly calls h.Load, unless that is nil.
 func (h OnlyHookFuncs) LoadOnly(ctx context.Context, rows OnlyRows) error {

@@ -43,15 +43,15 @@ type (
 	ItemPrefix = runtime.Prefix[ItemKey]
 	// ItemOption configures the table for a program that uses package runtime directly.
 	ItemOption = runtime.TableOption
-	// ItemHooks is for WithItemHooks; see also fold.Follow. Embed UnimplementedItemHooks, or use ItemHookFuncs.
+	// ItemHooks is for WithItemHooks; see also fold.Follow. Implement both methods, or use ItemHookFuncs.
 	ItemHooks interface {
 		LoadItem(context.Context, ItemRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyItem(context.Context, []ItemEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedItemHooks()
 	}
 	// ItemHookFuncs implements ItemHooks with two functions. Either may be nil.
 	ItemHookFuncs runtime.Hooks[ItemKey, *indexv1.Item]
-	// UnimplementedItemHooks implements ItemHooks with methods that do nothing.
+	// UnimplementedItemHooks implements ItemHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadItem, a restart skips the stored rows.
 	UnimplementedItemHooks struct{}
 	// UnorderedKey is the key "unordered.{shard}.{id}" in bucket "index".
 	UnorderedKey struct {
@@ -84,15 +84,15 @@ type (
 	UnorderedPrefix = runtime.Prefix[UnorderedKey]
 	// UnorderedOption configures the table for a program that uses package runtime directly.
 	UnorderedOption = runtime.TableOption
-	// UnorderedHooks is for WithUnorderedHooks; see also fold.Follow. Embed UnimplementedUnorderedHooks, or use UnorderedHookFuncs.
+	// UnorderedHooks is for WithUnorderedHooks; see also fold.Follow. Implement both methods, or use UnorderedHookFuncs.
 	UnorderedHooks interface {
 		LoadUnordered(context.Context, UnorderedRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyUnordered(context.Context, []UnorderedEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedUnorderedHooks()
 	}
 	// UnorderedHookFuncs implements UnorderedHooks with two functions. Either may be nil.
 	UnorderedHookFuncs runtime.Hooks[UnorderedKey, *indexv1.Unordered]
-	// UnimplementedUnorderedHooks implements UnorderedHooks with methods that do nothing.
+	// UnimplementedUnorderedHooks implements UnorderedHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadUnordered, a restart skips the stored rows.
 	UnimplementedUnorderedHooks struct{}
 )
 
@@ -492,9 +492,6 @@ func (UnimplementedItemHooks) LoadItem(context.Context, ItemRows) error { return
 // ApplyItem does nothing.
 func (UnimplementedItemHooks) ApplyItem(context.Context, []ItemEvent) error { return nil }
 
-func (UnimplementedItemHooks) mustEmbedUnimplementedItemHooks() {}
-func (ItemHookFuncs) mustEmbedUnimplementedItemHooks()          {}
-
 // LoadItem calls h.Load, unless that is nil.
 func (h ItemHookFuncs) LoadItem(ctx context.Context, rows ItemRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -715,9 +712,6 @@ func (UnimplementedUnorderedHooks) LoadUnordered(context.Context, UnorderedRows)
 func (UnimplementedUnorderedHooks) ApplyUnordered(context.Context, []UnorderedEvent) error {
 	return nil
 }
-
-func (UnimplementedUnorderedHooks) mustEmbedUnimplementedUnorderedHooks() {}
-func (UnorderedHookFuncs) mustEmbedUnimplementedUnorderedHooks()          {}
 
 // LoadUnordered calls h.Load, unless that is nil.
 func (h UnorderedHookFuncs) LoadUnordered(ctx context.Context, rows UnorderedRows) error {

@@ -47,15 +47,15 @@ type (
 	PlainPrefix = runtime.Prefix[PlainKey]
 	// PlainOption configures the table for a program that uses package runtime directly.
 	PlainOption = runtime.TableOption
-	// PlainHooks is for WithPlainHooks; see also fold.Follow. Embed UnimplementedPlainHooks, or use PlainHookFuncs.
+	// PlainHooks is for WithPlainHooks; see also fold.Follow. Implement both methods, or use PlainHookFuncs.
 	PlainHooks interface {
 		LoadPlain(context.Context, PlainRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyPlain(context.Context, []PlainEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedPlainHooks()
 	}
 	// PlainHookFuncs implements PlainHooks with two functions. Either may be nil.
 	PlainHookFuncs runtime.Hooks[PlainKey, *keysv1.Plain]
-	// UnimplementedPlainHooks implements PlainHooks with methods that do nothing.
+	// UnimplementedPlainHooks implements PlainHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadPlain, a restart skips the stored rows.
 	UnimplementedPlainHooks struct{}
 	// MomentKey is the key "moment.{id}.{raw}.{at}.{inner.took}" in bucket "keys".
 	MomentKey struct {
@@ -88,15 +88,15 @@ type (
 	MomentPrefix = runtime.Prefix[MomentKey]
 	// MomentOption configures the table for a program that uses package runtime directly.
 	MomentOption = runtime.TableOption
-	// MomentHooks is for WithMomentHooks; see also fold.Follow. Embed UnimplementedMomentHooks, or use MomentHookFuncs.
+	// MomentHooks is for WithMomentHooks; see also fold.Follow. Implement both methods, or use MomentHookFuncs.
 	MomentHooks interface {
 		LoadMoment(context.Context, MomentRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyMoment(context.Context, []MomentEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedMomentHooks()
 	}
 	// MomentHookFuncs implements MomentHooks with two functions. Either may be nil.
 	MomentHookFuncs runtime.Hooks[MomentKey, *keysv1.Moment]
-	// UnimplementedMomentHooks implements MomentHooks with methods that do nothing.
+	// UnimplementedMomentHooks implements MomentHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadMoment, a restart skips the stored rows.
 	UnimplementedMomentHooks struct{}
 	// FilledKey is the key "filled.{id}.{raw}.{at}.{took}.{name}.{n}" in bucket "keys".
 	FilledKey struct {
@@ -131,15 +131,15 @@ type (
 	FilledPrefix = runtime.Prefix[FilledKey]
 	// FilledOption configures the table for a program that uses package runtime directly.
 	FilledOption = runtime.TableOption
-	// FilledHooks is for WithFilledHooks; see also fold.Follow. Embed UnimplementedFilledHooks, or use FilledHookFuncs.
+	// FilledHooks is for WithFilledHooks; see also fold.Follow. Implement both methods, or use FilledHookFuncs.
 	FilledHooks interface {
 		LoadFilled(context.Context, FilledRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyFilled(context.Context, []FilledEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedFilledHooks()
 	}
 	// FilledHookFuncs implements FilledHooks with two functions. Either may be nil.
 	FilledHookFuncs runtime.Hooks[FilledKey, *keysv1.Filled]
-	// UnimplementedFilledHooks implements FilledHooks with methods that do nothing.
+	// UnimplementedFilledHooks implements FilledHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadFilled, a restart skips the stored rows.
 	UnimplementedFilledHooks struct{}
 	// LeaseKey is the key "lease.{region}.{tenant}.{hash}.{since}.{ttl}.{path...}" in bucket "keys".
 	LeaseKey struct {
@@ -174,15 +174,15 @@ type (
 	LeasePrefix = runtime.Prefix[LeaseKey]
 	// LeaseOption configures the table for a program that uses package runtime directly.
 	LeaseOption = runtime.TableOption
-	// LeaseHooks is for WithLeaseHooks; see also fold.Follow. Embed UnimplementedLeaseHooks, or use LeaseHookFuncs.
+	// LeaseHooks is for WithLeaseHooks; see also fold.Follow. Implement both methods, or use LeaseHookFuncs.
 	LeaseHooks interface {
 		LoadLease(context.Context, LeaseRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyLease(context.Context, []LeaseEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedLeaseHooks()
 	}
 	// LeaseHookFuncs implements LeaseHooks with two functions. Either may be nil.
 	LeaseHookFuncs runtime.Hooks[LeaseKey, *keysv1.Lease]
-	// UnimplementedLeaseHooks implements LeaseHooks with methods that do nothing.
+	// UnimplementedLeaseHooks implements LeaseHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadLease, a restart skips the stored rows.
 	UnimplementedLeaseHooks struct{}
 	// BlobKey is the key "blob.{id}.{on}.{i32}.{i64}.{u32}.{u64}.{text}" in bucket "keys".
 	BlobKey struct {
@@ -220,15 +220,15 @@ type (
 	BlobPrefix = runtime.Prefix[BlobKey]
 	// BlobOption configures the table for a program that uses package runtime directly.
 	BlobOption = runtime.TableOption
-	// BlobHooks is for WithBlobHooks; see also fold.Follow. Embed UnimplementedBlobHooks, or use BlobHookFuncs.
+	// BlobHooks is for WithBlobHooks; see also fold.Follow. Implement both methods, or use BlobHookFuncs.
 	BlobHooks interface {
 		LoadBlob(context.Context, BlobRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyBlob(context.Context, []BlobEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedBlobHooks()
 	}
 	// BlobHookFuncs implements BlobHooks with two functions. Either may be nil.
 	BlobHookFuncs runtime.Hooks[BlobKey, *keysv1.Blob]
-	// UnimplementedBlobHooks implements BlobHooks with methods that do nothing.
+	// UnimplementedBlobHooks implements BlobHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadBlob, a restart skips the stored rows.
 	UnimplementedBlobHooks struct{}
 	// MixedKey is the key "mixed.{shard}.{owner}.{since}" in bucket "keys".
 	MixedKey struct {
@@ -261,15 +261,15 @@ type (
 	MixedPrefix = runtime.Prefix[MixedKey]
 	// MixedOption configures the table for a program that uses package runtime directly.
 	MixedOption = runtime.TableOption
-	// MixedHooks is for WithMixedHooks; see also fold.Follow. Embed UnimplementedMixedHooks, or use MixedHookFuncs.
+	// MixedHooks is for WithMixedHooks; see also fold.Follow. Implement both methods, or use MixedHookFuncs.
 	MixedHooks interface {
 		LoadMixed(context.Context, MixedRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyMixed(context.Context, []MixedEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedMixedHooks()
 	}
 	// MixedHookFuncs implements MixedHooks with two functions. Either may be nil.
 	MixedHookFuncs runtime.Hooks[MixedKey, *keysv1.Mixed]
-	// UnimplementedMixedHooks implements MixedHooks with methods that do nothing.
+	// UnimplementedMixedHooks implements MixedHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadMixed, a restart skips the stored rows.
 	UnimplementedMixedHooks struct{}
 )
 
@@ -482,9 +482,6 @@ func (UnimplementedPlainHooks) LoadPlain(context.Context, PlainRows) error { ret
 // ApplyPlain does nothing.
 func (UnimplementedPlainHooks) ApplyPlain(context.Context, []PlainEvent) error { return nil }
 
-func (UnimplementedPlainHooks) mustEmbedUnimplementedPlainHooks() {}
-func (PlainHookFuncs) mustEmbedUnimplementedPlainHooks()          {}
-
 // LoadPlain calls h.Load, unless that is nil.
 func (h PlainHookFuncs) LoadPlain(ctx context.Context, rows PlainRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -657,9 +654,6 @@ func (UnimplementedMomentHooks) LoadMoment(context.Context, MomentRows) error { 
 
 // ApplyMoment does nothing.
 func (UnimplementedMomentHooks) ApplyMoment(context.Context, []MomentEvent) error { return nil }
-
-func (UnimplementedMomentHooks) mustEmbedUnimplementedMomentHooks() {}
-func (MomentHookFuncs) mustEmbedUnimplementedMomentHooks()          {}
 
 // LoadMoment calls h.Load, unless that is nil.
 func (h MomentHookFuncs) LoadMoment(ctx context.Context, rows MomentRows) error {
@@ -839,9 +833,6 @@ func (UnimplementedFilledHooks) LoadFilled(context.Context, FilledRows) error { 
 
 // ApplyFilled does nothing.
 func (UnimplementedFilledHooks) ApplyFilled(context.Context, []FilledEvent) error { return nil }
-
-func (UnimplementedFilledHooks) mustEmbedUnimplementedFilledHooks() {}
-func (FilledHookFuncs) mustEmbedUnimplementedFilledHooks()          {}
 
 // LoadFilled calls h.Load, unless that is nil.
 func (h FilledHookFuncs) LoadFilled(ctx context.Context, rows FilledRows) error {
@@ -1028,9 +1019,6 @@ func (UnimplementedLeaseHooks) LoadLease(context.Context, LeaseRows) error { ret
 // ApplyLease does nothing.
 func (UnimplementedLeaseHooks) ApplyLease(context.Context, []LeaseEvent) error { return nil }
 
-func (UnimplementedLeaseHooks) mustEmbedUnimplementedLeaseHooks() {}
-func (LeaseHookFuncs) mustEmbedUnimplementedLeaseHooks()          {}
-
 // LoadLease calls h.Load, unless that is nil.
 func (h LeaseHookFuncs) LoadLease(ctx context.Context, rows LeaseRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -1207,9 +1195,6 @@ func (UnimplementedBlobHooks) LoadBlob(context.Context, BlobRows) error { return
 // ApplyBlob does nothing.
 func (UnimplementedBlobHooks) ApplyBlob(context.Context, []BlobEvent) error { return nil }
 
-func (UnimplementedBlobHooks) mustEmbedUnimplementedBlobHooks() {}
-func (BlobHookFuncs) mustEmbedUnimplementedBlobHooks()          {}
-
 // LoadBlob calls h.Load, unless that is nil.
 func (h BlobHookFuncs) LoadBlob(ctx context.Context, rows BlobRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -1369,9 +1354,6 @@ func (UnimplementedMixedHooks) LoadMixed(context.Context, MixedRows) error { ret
 
 // ApplyMixed does nothing.
 func (UnimplementedMixedHooks) ApplyMixed(context.Context, []MixedEvent) error { return nil }
-
-func (UnimplementedMixedHooks) mustEmbedUnimplementedMixedHooks() {}
-func (MixedHookFuncs) mustEmbedUnimplementedMixedHooks()          {}
 
 // LoadMixed calls h.Load, unless that is nil.
 func (h MixedHookFuncs) LoadMixed(ctx context.Context, rows MixedRows) error {

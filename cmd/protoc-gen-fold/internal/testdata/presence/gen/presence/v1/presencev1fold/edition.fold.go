@@ -43,15 +43,15 @@ type (
 	EditionPrefix = runtime.Prefix[EditionKey]
 	// EditionOption configures the table for a program that uses package runtime directly.
 	EditionOption = runtime.TableOption
-	// EditionHooks is for WithEditionHooks; see also fold.Follow. Embed UnimplementedEditionHooks, or use EditionHookFuncs.
+	// EditionHooks is for WithEditionHooks; see also fold.Follow. Implement both methods, or use EditionHookFuncs.
 	EditionHooks interface {
 		LoadEdition(context.Context, EditionRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyEdition(context.Context, []EditionEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedEditionHooks()
 	}
 	// EditionHookFuncs implements EditionHooks with two functions. Either may be nil.
 	EditionHookFuncs runtime.Hooks[EditionKey, *presencev1.Edition]
-	// UnimplementedEditionHooks implements EditionHooks with methods that do nothing.
+	// UnimplementedEditionHooks implements EditionHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadEdition, a restart skips the stored rows.
 	UnimplementedEditionHooks struct{}
 )
 
@@ -217,9 +217,6 @@ func (UnimplementedEditionHooks) LoadEdition(context.Context, EditionRows) error
 
 // ApplyEdition does nothing.
 func (UnimplementedEditionHooks) ApplyEdition(context.Context, []EditionEvent) error { return nil }
-
-func (UnimplementedEditionHooks) mustEmbedUnimplementedEditionHooks() {}
-func (EditionHookFuncs) mustEmbedUnimplementedEditionHooks()          {}
 
 // LoadEdition calls h.Load, unless that is nil.
 func (h EditionHookFuncs) LoadEdition(ctx context.Context, rows EditionRows) error {

@@ -43,15 +43,15 @@ type (
 	OpaquePrefix = runtime.Prefix[OpaqueKey]
 	// OpaqueOption configures the table for a program that uses package runtime directly.
 	OpaqueOption = runtime.TableOption
-	// OpaqueHooks is for WithOpaqueHooks; see also fold.Follow. Embed UnimplementedOpaqueHooks, or use OpaqueHookFuncs.
+	// OpaqueHooks is for WithOpaqueHooks; see also fold.Follow. Implement both methods, or use OpaqueHookFuncs.
 	OpaqueHooks interface {
 		LoadOpaque(context.Context, OpaqueRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyOpaque(context.Context, []OpaqueEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedOpaqueHooks()
 	}
 	// OpaqueHookFuncs implements OpaqueHooks with two functions. Either may be nil.
 	OpaqueHookFuncs runtime.Hooks[OpaqueKey, *presencev1.Opaque]
-	// UnimplementedOpaqueHooks implements OpaqueHooks with methods that do nothing.
+	// UnimplementedOpaqueHooks implements OpaqueHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadOpaque, a restart skips the stored rows.
 	UnimplementedOpaqueHooks struct{}
 )
 
@@ -206,9 +206,6 @@ func (UnimplementedOpaqueHooks) LoadOpaque(context.Context, OpaqueRows) error { 
 
 // ApplyOpaque does nothing.
 func (UnimplementedOpaqueHooks) ApplyOpaque(context.Context, []OpaqueEvent) error { return nil }
-
-func (UnimplementedOpaqueHooks) mustEmbedUnimplementedOpaqueHooks() {}
-func (OpaqueHookFuncs) mustEmbedUnimplementedOpaqueHooks()          {}
 
 // LoadOpaque calls h.Load, unless that is nil.
 func (h OpaqueHookFuncs) LoadOpaque(ctx context.Context, rows OpaqueRows) error {

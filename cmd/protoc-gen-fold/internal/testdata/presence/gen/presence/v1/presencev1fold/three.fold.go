@@ -40,15 +40,15 @@ type (
 	ThreePrefix = runtime.Prefix[ThreeKey]
 	// ThreeOption configures the table for a program that uses package runtime directly.
 	ThreeOption = runtime.TableOption
-	// ThreeHooks is for WithThreeHooks; see also fold.Follow. Embed UnimplementedThreeHooks, or use ThreeHookFuncs.
+	// ThreeHooks is for WithThreeHooks; see also fold.Follow. Implement both methods, or use ThreeHookFuncs.
 	ThreeHooks interface {
 		LoadThree(context.Context, ThreeRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyThree(context.Context, []ThreeEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedThreeHooks()
 	}
 	// ThreeHookFuncs implements ThreeHooks with two functions. Either may be nil.
 	ThreeHookFuncs runtime.Hooks[ThreeKey, *presencev1.Three]
-	// UnimplementedThreeHooks implements ThreeHooks with methods that do nothing.
+	// UnimplementedThreeHooks implements ThreeHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadThree, a restart skips the stored rows.
 	UnimplementedThreeHooks struct{}
 )
 
@@ -201,9 +201,6 @@ func (UnimplementedThreeHooks) LoadThree(context.Context, ThreeRows) error { ret
 
 // ApplyThree does nothing.
 func (UnimplementedThreeHooks) ApplyThree(context.Context, []ThreeEvent) error { return nil }
-
-func (UnimplementedThreeHooks) mustEmbedUnimplementedThreeHooks() {}
-func (ThreeHookFuncs) mustEmbedUnimplementedThreeHooks()          {}
 
 // LoadThree calls h.Load, unless that is nil.
 func (h ThreeHookFuncs) LoadThree(ctx context.Context, rows ThreeRows) error {

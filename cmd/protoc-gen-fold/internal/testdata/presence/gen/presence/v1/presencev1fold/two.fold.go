@@ -44,15 +44,15 @@ type (
 	TwoPrefix = runtime.Prefix[TwoKey]
 	// TwoOption configures the table for a program that uses package runtime directly.
 	TwoOption = runtime.TableOption
-	// TwoHooks is for WithTwoHooks; see also fold.Follow. Embed UnimplementedTwoHooks, or use TwoHookFuncs.
+	// TwoHooks is for WithTwoHooks; see also fold.Follow. Implement both methods, or use TwoHookFuncs.
 	TwoHooks interface {
 		LoadTwo(context.Context, TwoRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyTwo(context.Context, []TwoEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedTwoHooks()
 	}
 	// TwoHookFuncs implements TwoHooks with two functions. Either may be nil.
 	TwoHookFuncs runtime.Hooks[TwoKey, *presencev1.Two]
-	// UnimplementedTwoHooks implements TwoHooks with methods that do nothing.
+	// UnimplementedTwoHooks implements TwoHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadTwo, a restart skips the stored rows.
 	UnimplementedTwoHooks struct{}
 )
 
@@ -212,9 +212,6 @@ func (UnimplementedTwoHooks) LoadTwo(context.Context, TwoRows) error { return ni
 
 // ApplyTwo does nothing.
 func (UnimplementedTwoHooks) ApplyTwo(context.Context, []TwoEvent) error { return nil }
-
-func (UnimplementedTwoHooks) mustEmbedUnimplementedTwoHooks() {}
-func (TwoHookFuncs) mustEmbedUnimplementedTwoHooks()          {}
 
 // LoadTwo calls h.Load, unless that is nil.
 func (h TwoHookFuncs) LoadTwo(ctx context.Context, rows TwoRows) error {

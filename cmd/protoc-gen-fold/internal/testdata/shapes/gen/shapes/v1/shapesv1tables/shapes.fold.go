@@ -40,15 +40,15 @@ type (
 	SettingsPrefix = runtime.Prefix[SettingsKey]
 	// SettingsOption configures the table for a program that uses package runtime directly.
 	SettingsOption = runtime.TableOption
-	// SettingsHooks is for WithSettingsHooks; see also fold.Follow. Embed UnimplementedSettingsHooks, or use SettingsHookFuncs.
+	// SettingsHooks is for WithSettingsHooks; see also fold.Follow. Implement both methods, or use SettingsHookFuncs.
 	SettingsHooks interface {
 		LoadSettings(context.Context, SettingsRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplySettings(context.Context, []SettingsEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedSettingsHooks()
 	}
 	// SettingsHookFuncs implements SettingsHooks with two functions. Either may be nil.
 	SettingsHookFuncs runtime.Hooks[SettingsKey, *shapesv1.Settings]
-	// UnimplementedSettingsHooks implements SettingsHooks with methods that do nothing.
+	// UnimplementedSettingsHooks implements SettingsHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadSettings, a restart skips the stored rows.
 	UnimplementedSettingsHooks struct{}
 	// BlobKey is the key "blob.{owner}.files.{path...}" in bucket "shapes".
 	BlobKey struct{ Owner, Path string }
@@ -77,15 +77,15 @@ type (
 	BlobPrefix = runtime.Prefix[BlobKey]
 	// BlobOption configures the table for a program that uses package runtime directly.
 	BlobOption = runtime.TableOption
-	// BlobHooks is for WithBlobHooks; see also fold.Follow. Embed UnimplementedBlobHooks, or use BlobHookFuncs.
+	// BlobHooks is for WithBlobHooks; see also fold.Follow. Implement both methods, or use BlobHookFuncs.
 	BlobHooks interface {
 		LoadBlob(context.Context, BlobRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyBlob(context.Context, []BlobEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedBlobHooks()
 	}
 	// BlobHookFuncs implements BlobHooks with two functions. Either may be nil.
 	BlobHookFuncs runtime.Hooks[BlobKey, *shapesv1.Blob]
-	// UnimplementedBlobHooks implements BlobHooks with methods that do nothing.
+	// UnimplementedBlobHooks implements BlobHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadBlob, a restart skips the stored rows.
 	UnimplementedBlobHooks struct{}
 	// TreeKey is the key "tree.{path...}" in bucket "shapes".
 	TreeKey struct{ Path string }
@@ -114,15 +114,15 @@ type (
 	TreePrefix = runtime.Prefix[TreeKey]
 	// TreeOption configures the table for a program that uses package runtime directly.
 	TreeOption = runtime.TableOption
-	// TreeHooks is for WithTreeHooks; see also fold.Follow. Embed UnimplementedTreeHooks, or use TreeHookFuncs.
+	// TreeHooks is for WithTreeHooks; see also fold.Follow. Implement both methods, or use TreeHookFuncs.
 	TreeHooks interface {
 		LoadTree(context.Context, TreeRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyTree(context.Context, []TreeEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedTreeHooks()
 	}
 	// TreeHookFuncs implements TreeHooks with two functions. Either may be nil.
 	TreeHookFuncs runtime.Hooks[TreeKey, *shapesv1.Tree]
-	// UnimplementedTreeHooks implements TreeHooks with methods that do nothing.
+	// UnimplementedTreeHooks implements TreeHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadTree, a restart skips the stored rows.
 	UnimplementedTreeHooks struct{}
 	// MetaKey is the key "meta.x.{owner}.{kind}.v1.{name}.end" in bucket "shapes".
 	MetaKey struct{ Owner, Kind, Name string }
@@ -151,15 +151,15 @@ type (
 	MetaPrefix = runtime.Prefix[MetaKey]
 	// MetaOption configures the table for a program that uses package runtime directly.
 	MetaOption = runtime.TableOption
-	// MetaHooks is for WithMetaHooks; see also fold.Follow. Embed UnimplementedMetaHooks, or use MetaHookFuncs.
+	// MetaHooks is for WithMetaHooks; see also fold.Follow. Implement both methods, or use MetaHookFuncs.
 	MetaHooks interface {
 		LoadMeta(context.Context, MetaRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyMeta(context.Context, []MetaEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedMetaHooks()
 	}
 	// MetaHookFuncs implements MetaHooks with two functions. Either may be nil.
 	MetaHookFuncs runtime.Hooks[MetaKey, *shapesv1.Meta]
-	// UnimplementedMetaHooks implements MetaHooks with methods that do nothing.
+	// UnimplementedMetaHooks implements MetaHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadMeta, a restart skips the stored rows.
 	UnimplementedMetaHooks struct{}
 	// LeafKey is the key "leaf.{spec.target.host_id}.{spec.url}" in bucket "shapes".
 	LeafKey struct {
@@ -192,15 +192,15 @@ type (
 	LeafPrefix = runtime.Prefix[LeafKey]
 	// LeafOption configures the table for a program that uses package runtime directly.
 	LeafOption = runtime.TableOption
-	// LeafHooks is for WithLeafHooks; see also fold.Follow. Embed UnimplementedLeafHooks, or use LeafHookFuncs.
+	// LeafHooks is for WithLeafHooks; see also fold.Follow. Implement both methods, or use LeafHookFuncs.
 	LeafHooks interface {
 		LoadLeaf(context.Context, LeafRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyLeaf(context.Context, []LeafEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedLeafHooks()
 	}
 	// LeafHookFuncs implements LeafHooks with two functions. Either may be nil.
 	LeafHookFuncs runtime.Hooks[LeafKey, *shapesv1.Leaf]
-	// UnimplementedLeafHooks implements LeafHooks with methods that do nothing.
+	// UnimplementedLeafHooks implements LeafHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadLeaf, a restart skips the stored rows.
 	UnimplementedLeafHooks struct{}
 )
 
@@ -366,9 +366,6 @@ func (UnimplementedSettingsHooks) LoadSettings(context.Context, SettingsRows) er
 // ApplySettings does nothing.
 func (UnimplementedSettingsHooks) ApplySettings(context.Context, []SettingsEvent) error { return nil }
 
-func (UnimplementedSettingsHooks) mustEmbedUnimplementedSettingsHooks() {}
-func (SettingsHookFuncs) mustEmbedUnimplementedSettingsHooks()          {}
-
 // LoadSettings calls h.Load, unless that is nil.
 func (h SettingsHookFuncs) LoadSettings(ctx context.Context, rows SettingsRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -531,9 +528,6 @@ func (UnimplementedBlobHooks) LoadBlob(context.Context, BlobRows) error { return
 // ApplyBlob does nothing.
 func (UnimplementedBlobHooks) ApplyBlob(context.Context, []BlobEvent) error { return nil }
 
-func (UnimplementedBlobHooks) mustEmbedUnimplementedBlobHooks() {}
-func (BlobHookFuncs) mustEmbedUnimplementedBlobHooks()          {}
-
 // LoadBlob calls h.Load, unless that is nil.
 func (h BlobHookFuncs) LoadBlob(ctx context.Context, rows BlobRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -692,9 +686,6 @@ func (UnimplementedTreeHooks) LoadTree(context.Context, TreeRows) error { return
 
 // ApplyTree does nothing.
 func (UnimplementedTreeHooks) ApplyTree(context.Context, []TreeEvent) error { return nil }
-
-func (UnimplementedTreeHooks) mustEmbedUnimplementedTreeHooks() {}
-func (TreeHookFuncs) mustEmbedUnimplementedTreeHooks()          {}
 
 // LoadTree calls h.Load, unless that is nil.
 func (h TreeHookFuncs) LoadTree(ctx context.Context, rows TreeRows) error {
@@ -856,9 +847,6 @@ func (UnimplementedMetaHooks) LoadMeta(context.Context, MetaRows) error { return
 
 // ApplyMeta does nothing.
 func (UnimplementedMetaHooks) ApplyMeta(context.Context, []MetaEvent) error { return nil }
-
-func (UnimplementedMetaHooks) mustEmbedUnimplementedMetaHooks() {}
-func (MetaHookFuncs) mustEmbedUnimplementedMetaHooks()          {}
 
 // LoadMeta calls h.Load, unless that is nil.
 func (h MetaHookFuncs) LoadMeta(ctx context.Context, rows MetaRows) error {
@@ -1022,9 +1010,6 @@ func (UnimplementedLeafHooks) LoadLeaf(context.Context, LeafRows) error { return
 
 // ApplyLeaf does nothing.
 func (UnimplementedLeafHooks) ApplyLeaf(context.Context, []LeafEvent) error { return nil }
-
-func (UnimplementedLeafHooks) mustEmbedUnimplementedLeafHooks() {}
-func (LeafHookFuncs) mustEmbedUnimplementedLeafHooks()          {}
 
 // LoadLeaf calls h.Load, unless that is nil.
 func (h LeafHookFuncs) LoadLeaf(ctx context.Context, rows LeafRows) error {

@@ -44,15 +44,15 @@ type (
 	DecidePrefix = runtime.Prefix[DecideKey]
 	// DecideOption configures the table for a program that uses package runtime directly.
 	DecideOption = runtime.TableOption
-	// DecideHooks is for WithDecideHooks; see also fold.Follow. Embed UnimplementedDecideHooks, or use DecideHookFuncs.
+	// DecideHooks is for WithDecideHooks; see also fold.Follow. Implement both methods, or use DecideHookFuncs.
 	DecideHooks interface {
 		LoadDecide(context.Context, DecideRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyDecide(context.Context, []DecideEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedDecideHooks()
 	}
 	// DecideHookFuncs implements DecideHooks with two functions. Either may be nil.
 	DecideHookFuncs runtime.Hooks[DecideKey, *viewsv1.Decide]
-	// UnimplementedDecideHooks implements DecideHooks with methods that do nothing.
+	// UnimplementedDecideHooks implements DecideHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadDecide, a restart skips the stored rows.
 	UnimplementedDecideHooks struct{}
 	// OrderKey is the key "order.{id}" in bucket "shop".
 	OrderKey struct{ ID string }
@@ -82,15 +82,15 @@ type (
 	OrderPrefix = runtime.Prefix[OrderKey]
 	// OrderOption configures the table for a program that uses package runtime directly.
 	OrderOption = runtime.TableOption
-	// OrderHooks is for WithOrderHooks; see also fold.Follow. Embed UnimplementedOrderHooks, or use OrderHookFuncs.
+	// OrderHooks is for WithOrderHooks; see also fold.Follow. Implement both methods, or use OrderHookFuncs.
 	OrderHooks interface {
 		LoadOrder(context.Context, OrderRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyOrder(context.Context, []OrderEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedOrderHooks()
 	}
 	// OrderHookFuncs implements OrderHooks with two functions. Either may be nil.
 	OrderHookFuncs runtime.Hooks[OrderKey, *viewsv1.Order]
-	// UnimplementedOrderHooks implements OrderHooks with methods that do nothing.
+	// UnimplementedOrderHooks implements OrderHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadOrder, a restart skips the stored rows.
 	UnimplementedOrderHooks struct{}
 	// OrderEventsTx reads and writes rows while a record is applied.
 	OrderEventsTx struct {
@@ -201,9 +201,6 @@ func (UnimplementedDecideHooks) LoadDecide(context.Context, DecideRows) error { 
 
 // ApplyDecide does nothing.
 func (UnimplementedDecideHooks) ApplyDecide(context.Context, []DecideEvent) error { return nil }
-
-func (UnimplementedDecideHooks) mustEmbedUnimplementedDecideHooks() {}
-func (DecideHookFuncs) mustEmbedUnimplementedDecideHooks()          {}
 
 // LoadDecide calls h.Load, unless that is nil.
 func (h DecideHookFuncs) LoadDecide(ctx context.Context, rows DecideRows) error {
@@ -357,9 +354,6 @@ func (UnimplementedOrderHooks) LoadOrder(context.Context, OrderRows) error { ret
 
 // ApplyOrder does nothing.
 func (UnimplementedOrderHooks) ApplyOrder(context.Context, []OrderEvent) error { return nil }
-
-func (UnimplementedOrderHooks) mustEmbedUnimplementedOrderHooks() {}
-func (OrderHookFuncs) mustEmbedUnimplementedOrderHooks()          {}
 
 // LoadOrder calls h.Load, unless that is nil.
 func (h OrderHookFuncs) LoadOrder(ctx context.Context, rows OrderRows) error {

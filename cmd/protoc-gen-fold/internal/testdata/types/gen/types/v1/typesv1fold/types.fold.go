@@ -41,15 +41,15 @@ type (
 	TextPrefix = runtime.Prefix[TextKey]
 	// TextOption configures the table for a program that uses package runtime directly.
 	TextOption = runtime.TableOption
-	// TextHooks is for WithTextHooks; see also fold.Follow. Embed UnimplementedTextHooks, or use TextHookFuncs.
+	// TextHooks is for WithTextHooks; see also fold.Follow. Implement both methods, or use TextHookFuncs.
 	TextHooks interface {
 		LoadText(context.Context, TextRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyText(context.Context, []TextEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedTextHooks()
 	}
 	// TextHookFuncs implements TextHooks with two functions. Either may be nil.
 	TextHookFuncs runtime.Hooks[TextKey, *typesv1.Text]
-	// UnimplementedTextHooks implements TextHooks with methods that do nothing.
+	// UnimplementedTextHooks implements TextHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadText, a restart skips the stored rows.
 	UnimplementedTextHooks struct{}
 	// NumberKey is the key "number.{i32}.{s32}.{f32}.{i64}.{s64}.{f64}.{u32}.{x32}.{u64}.{x64}" in bucket "types".
 	NumberKey struct {
@@ -83,15 +83,15 @@ type (
 	NumberPrefix = runtime.Prefix[NumberKey]
 	// NumberOption configures the table for a program that uses package runtime directly.
 	NumberOption = runtime.TableOption
-	// NumberHooks is for WithNumberHooks; see also fold.Follow. Embed UnimplementedNumberHooks, or use NumberHookFuncs.
+	// NumberHooks is for WithNumberHooks; see also fold.Follow. Implement both methods, or use NumberHookFuncs.
 	NumberHooks interface {
 		LoadNumber(context.Context, NumberRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyNumber(context.Context, []NumberEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedNumberHooks()
 	}
 	// NumberHookFuncs implements NumberHooks with two functions. Either may be nil.
 	NumberHookFuncs runtime.Hooks[NumberKey, *typesv1.Number]
-	// UnimplementedNumberHooks implements NumberHooks with methods that do nothing.
+	// UnimplementedNumberHooks implements NumberHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadNumber, a restart skips the stored rows.
 	UnimplementedNumberHooks struct{}
 	// WideKey is the key "wide.{i32}.{i64}.{u32}.{u64}" in bucket "types".
 	WideKey struct {
@@ -125,15 +125,15 @@ type (
 	WidePrefix = runtime.Prefix[WideKey]
 	// WideOption configures the table for a program that uses package runtime directly.
 	WideOption = runtime.TableOption
-	// WideHooks is for WithWideHooks; see also fold.Follow. Embed UnimplementedWideHooks, or use WideHookFuncs.
+	// WideHooks is for WithWideHooks; see also fold.Follow. Implement both methods, or use WideHookFuncs.
 	WideHooks interface {
 		LoadWide(context.Context, WideRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyWide(context.Context, []WideEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedWideHooks()
 	}
 	// WideHookFuncs implements WideHooks with two functions. Either may be nil.
 	WideHookFuncs runtime.Hooks[WideKey, *typesv1.Wide]
-	// UnimplementedWideHooks implements WideHooks with methods that do nothing.
+	// UnimplementedWideHooks implements WideHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadWide, a restart skips the stored rows.
 	UnimplementedWideHooks struct{}
 	// ChoiceKey is the key "choice.{on}.{color}.{size}.{hue}" in bucket "types".
 	ChoiceKey struct {
@@ -167,15 +167,15 @@ type (
 	ChoicePrefix = runtime.Prefix[ChoiceKey]
 	// ChoiceOption configures the table for a program that uses package runtime directly.
 	ChoiceOption = runtime.TableOption
-	// ChoiceHooks is for WithChoiceHooks; see also fold.Follow. Embed UnimplementedChoiceHooks, or use ChoiceHookFuncs.
+	// ChoiceHooks is for WithChoiceHooks; see also fold.Follow. Implement both methods, or use ChoiceHookFuncs.
 	ChoiceHooks interface {
 		LoadChoice(context.Context, ChoiceRows) error     // the rows on disk, before the first apply; it can't reject one
 		ApplyChoice(context.Context, []ChoiceEvent) error // the changes, in revision order, before they are committed
-		mustEmbedUnimplementedChoiceHooks()
 	}
 	// ChoiceHookFuncs implements ChoiceHooks with two functions. Either may be nil.
 	ChoiceHookFuncs runtime.Hooks[ChoiceKey, *typesv1.Choice]
-	// UnimplementedChoiceHooks implements ChoiceHooks with methods that do nothing.
+	// UnimplementedChoiceHooks implements ChoiceHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadChoice, a restart skips the stored rows.
 	UnimplementedChoiceHooks struct{}
 )
 
@@ -357,9 +357,6 @@ func (UnimplementedTextHooks) LoadText(context.Context, TextRows) error { return
 
 // ApplyText does nothing.
 func (UnimplementedTextHooks) ApplyText(context.Context, []TextEvent) error { return nil }
-
-func (UnimplementedTextHooks) mustEmbedUnimplementedTextHooks() {}
-func (TextHookFuncs) mustEmbedUnimplementedTextHooks()          {}
 
 // LoadText calls h.Load, unless that is nil.
 func (h TextHookFuncs) LoadText(ctx context.Context, rows TextRows) error {
@@ -571,9 +568,6 @@ func (UnimplementedNumberHooks) LoadNumber(context.Context, NumberRows) error { 
 // ApplyNumber does nothing.
 func (UnimplementedNumberHooks) ApplyNumber(context.Context, []NumberEvent) error { return nil }
 
-func (UnimplementedNumberHooks) mustEmbedUnimplementedNumberHooks() {}
-func (NumberHookFuncs) mustEmbedUnimplementedNumberHooks()          {}
-
 // LoadNumber calls h.Load, unless that is nil.
 func (h NumberHookFuncs) LoadNumber(ctx context.Context, rows NumberRows) error {
 	return runtime.CallHook(ctx, h.Load, rows)
@@ -742,9 +736,6 @@ func (UnimplementedWideHooks) LoadWide(context.Context, WideRows) error { return
 
 // ApplyWide does nothing.
 func (UnimplementedWideHooks) ApplyWide(context.Context, []WideEvent) error { return nil }
-
-func (UnimplementedWideHooks) mustEmbedUnimplementedWideHooks() {}
-func (WideHookFuncs) mustEmbedUnimplementedWideHooks()          {}
 
 // LoadWide calls h.Load, unless that is nil.
 func (h WideHookFuncs) LoadWide(ctx context.Context, rows WideRows) error {
@@ -915,9 +906,6 @@ func (UnimplementedChoiceHooks) LoadChoice(context.Context, ChoiceRows) error { 
 
 // ApplyChoice does nothing.
 func (UnimplementedChoiceHooks) ApplyChoice(context.Context, []ChoiceEvent) error { return nil }
-
-func (UnimplementedChoiceHooks) mustEmbedUnimplementedChoiceHooks() {}
-func (ChoiceHookFuncs) mustEmbedUnimplementedChoiceHooks()          {}
 
 // LoadChoice calls h.Load, unless that is nil.
 func (h ChoiceHookFuncs) LoadChoice(ctx context.Context, rows ChoiceRows) error {

@@ -30,10 +30,17 @@ jobs:
           fetch-depth: 0 # make api needs the last release
           persist-credentials: false
       - uses: actions/setup-go@v6
+        id: go
         with:
           go-version: ${{ matrix.go }}
           check-latest: true # the newest patch, since make vuln checks the standard library too
           cache: false # the jobs would share one entry, though each compiles something else
+      - uses: actions/cache@v4
+        with:
+          path: ~/.cache/go-build
+          key: go-${{ matrix.target }}-${{ steps.go.outputs.go-version }}-${{ hashFiles('go.sum', 'tools/go.sum', 'Makefile') }}
+          restore-keys: go-${{ matrix.target }}-${{ steps.go.outputs.go-version }}-
+      - run: go clean -testcache # reuse what was compiled, but run every test
       - run: make ${{ matrix.target }}
 
   # Builds all that a release has, also for a pull request, without the permission to publish it.
@@ -45,10 +52,17 @@ jobs:
         with:
           persist-credentials: false
       - uses: actions/setup-go@v6
+        id: go
         with:
           go-version: "1.26"
           check-latest: true
           cache: false
+      - uses: actions/cache@v4
+        if: github.ref_type != 'tag' # what is published is compiled from source
+        with:
+          path: ~/.cache/go-build
+          key: go-release-${{ steps.go.outputs.go-version }}-${{ hashFiles('go.sum', 'tools/go.sum', 'Makefile') }}
+          restore-keys: go-release-${{ steps.go.outputs.go-version }}-
       - run: make release VERSION="$VERSION"
         env:
           VERSION: ${{ github.ref_type == 'tag' && github.ref_name || github.sha }}

@@ -22,10 +22,17 @@ jobs:
         with:
           persist-credentials: false
       - uses: actions/setup-go@v6
+        id: go
         with:
           go-version: "1.26"
           check-latest: true
           cache: false # the jobs would share one entry, though each compiles something else
+      - uses: actions/cache@v4
+        with:
+          path: ~/.cache/go-build
+          key: go-${{ matrix.target }}-${{ steps.go.outputs.go-version }}-${{ hashFiles('go.sum', 'tools/go.sum', 'Makefile') }}
+          restore-keys: go-${{ matrix.target }}-${{ steps.go.outputs.go-version }}-
+      - run: go clean -testcache # reuse what was compiled, but run every test
       - run: make ${{ matrix.target }}
       - name: Keep the input that failed
         if: failure() && matrix.target == 'fuzz'

@@ -120,7 +120,7 @@ func (p *program) restoreBucket(ctx context.Context, f *restoreFlags, path strin
 		return err
 	}
 	x.prog.step("comparing")
-	if err := c.FindPurges(ctx); err != nil && ctx.Err() == nil {
+	if err := c.FindDeletes(ctx); err != nil && ctx.Err() == nil {
 		fmt.Fprintf(p.Stderr, "fold: warning: can't read the journal, so purged keys get a plain delete: %v\n", err)
 	}
 	r := &restoreResult{Source: path, Cursor: cursorOf(x.store.Cursor()), Bucket: x.bucket.Name(), DryRun: f.dryRun, Tables: c.Tables(), Scope: x.scope.String()}

@@ -110,6 +110,21 @@ func TestFormatOfAnswers(t *testing.T) {
 	testkit.Released(t, "the values of serving", fmt.Sprintf("%d", serving), "[0 1 2 3 4 5 6]")
 }
 
+func TestFormatOfRecovery(t *testing.T) {
+	e := entry{Name: "n1", Instance: "AB2", place: place{Scope: "5c", Log: 1}}
+	releasedJSON(t, "a node's place in the roster", e,
+		`{"name":"n1","instance":"AB2","version":"","scope_sum":"5c","log":1}`)
+	testkit.Released(t, "the sum of a scope", scopeSum(testkit.Value(kv.Prefixes("b.", "a."))), "8d84c7d9008fb602")
+
+	releasedJSON(t, "a question about coverage", question{Kind: askServes, Coverage: true},
+		`{"kind":"serves","coverage":true}`)
+	releasedJSON(t, "its answer", answer{Coverage: &coverage{Log: 1, Settled: 2, CompleteTo: 3, MissedTo: 4}},
+		`{"instance":"","node":{"name":"","applied":"0"},`+
+			`"coverage":{"log":1,"settled":2,"complete_to":3,"missed_to":4}}`)
+	releasedJSON(t, "a question about a permit", question{Kind: askPermit, Checked: "a."},
+		`{"kind":"permit","checked":"a."}`)
+}
+
 // Nodes compare the sums of rows, and of ranges of rows.
 func TestFormatOfSums(t *testing.T) {
 	testkit.Released(t, "a row's sum", fmt.Sprintf("%016x", keySum("a.b", 7, []byte("one"))), "d93f54bbcde020e9")

@@ -30,6 +30,7 @@ func (w *world) olderNode(name string, c nodeConfig) *testNode {
 			var q question
 			if json.Unmarshal(msg.Data, &q) == nil {
 				q.Head, q.Served = nil, false
+				q.Coverage = false
 				if q.Kind == askReceived {
 					q.Kind = "unknown"
 				}

@@ -134,6 +134,7 @@ func (n *node) claim(ctx context.Context, retries int) error {
 func (n *node) write(ctx context.Context, key string, at uint64) error {
 	e := n.self
 	e.Every, e.Import = n.interval(), n.origin.importPrefix()
+	e.place = n.place()
 	leaseEnds := time.Now().Add(settle.Lease(e.Every))
 	n.limitLease(leaseEnds) // the interval may have shrunk, and a write that fails may be stored
 	value, err := json.Marshal(e)

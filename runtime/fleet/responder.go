@@ -162,7 +162,7 @@ func (r *responder) answer(ctx context.Context, q request) {
 	case askDoubt:
 		parting.Of(r.fold).Doubt()
 		q.reply(answer{})
-	case askSplit, askSums, askList:
+	case askSplit, askSums, askList, askPermit:
 		select {
 		case r.scans <- q:
 		default:
@@ -190,6 +190,10 @@ func (r *responder) answerServes(ctx context.Context, q request) {
 	}
 	if q.Render && a.Serving == protocol.ServingYes {
 		a.addRendered(r.rendered(q.question, last))
+	}
+	if q.Coverage {
+		r.addCoverage(&a)
+		q.again = true // one answer is enough
 	}
 	q.reply(a)
 	if a.Serving != protocol.ServingBehind || q.again || r.held.Load() >= maxHeld {

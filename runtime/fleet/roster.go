@@ -36,6 +36,7 @@ type entry struct {
 	Strict bool `json:"strict,omitempty"`
 	// Import is the node's API prefix, if it is in another account than the bucket.
 	Import string `json:"import,omitempty"`
+	place
 
 	key      string
 	revision uint64

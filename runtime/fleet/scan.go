@@ -62,6 +62,12 @@ func (r *responder) scope() string {
 
 // answerScan answers a question that reads a range of the store. Meanwhile it shows once a second that it is at work.
 func (r *responder) answerScan(ctx context.Context, q request, b *budget) {
+	if q.Kind == askPermit {
+		defer b.spend(ctx, time.Now())
+		r.answerPermit(ctx, q)
+		return
+	}
+
 	until, cancel := context.WithTimeout(ctx, holdFor)
 	_ = r.fold.WaitApplied(until, kv.Revision(q.Cut)) // the cursor of a scoped fold may trail although it has every row
 	cancel()

@@ -51,8 +51,9 @@ const (
 	askCompare  = "compare"  // compare your mirror now
 	askDoubt    = "doubt"    // compare it soon
 	askSplit    = "split"
-	askSums     = "sums" // Cut, and Keys as the bounds between ranges
-	askList     = "list" // Cut, From and To
+	askSums     = "sums"   // Cut, and Keys as the bounds between ranges
+	askList     = "list"   // Cut, From and To
+	askPermit   = "permit" // Head and Checked
 )
 
 type question struct {
@@ -76,6 +77,10 @@ type question struct {
 	// Served asks about the rows that reads return, in place of the newest records. A scan then covers only the rejected keys.
 	// An older release ignores it.
 	Served bool `json:"served,omitempty"`
+	// Coverage adds that to the answer about Head. An older release ignores it.
+	Coverage bool `json:"coverage,omitempty"`
+	// Checked is the scope that a permit for the log at Head was checked for.
+	Checked string `json:"checked,omitempty"`
 	// MaxBytes is the size of the largest message on the asker's connection, or 0 from an older release.
 	MaxBytes int `json:"max_bytes,omitempty"`
 }
@@ -96,6 +101,8 @@ type answer struct {
 	Home     *home            `json:"home,omitempty"`
 	// Mirror is set in the answers about a head and a comparison, if the node follows a mirror.
 	Mirror *mirror `json:"mirror,omitempty"`
+	// Coverage is set if the question asks for it.
+	Coverage *coverage `json:"coverage,omitempty"`
 	// Overlaps means that the process is about to replace another of its name.
 	Overlaps bool `json:"overlaps,omitempty"`
 	// OnHead means that Serving is about the question's Head.

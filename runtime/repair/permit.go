@@ -135,7 +135,8 @@ func (p *Repairer) command(verb string, flags ...string) string {
 // changedLogHint returns the hint for a fold whose bucket was replaced or rewound. A replaced one looks just like that
 // of another environment.
 func (p *Repairer) changedLogHint(cause protocol.Cause) string {
-	restore := "run " + p.command("restore-bucket", "--keep-later") + " on one node of each scope; " +
+	restore := "run " + p.command("restore-bucket", "--keep-later") + " on the newest node of each scope, " +
+		"since an older one brings back rows that were deleted; " +
 		"once the bucket is correct, run " +
 		p.command("adopt-log") + " on each (for nodes of fold.Open that keep running, once with --fleet), " +
 		"which replaces the fold's rows with the bucket's; reads still serve the local data"

@@ -13,6 +13,15 @@ import (
 // This file finds out whether a stopped fold has the last copy of some rows. Each node writes back only its own scope
 // after a bucket was lost, so a bucket that looks refilled to one node may have nothing of another.
 
+// Store returns the fold's store. The caller must only read it.
+func (f *Follower) Store() store.Store { return f.cfg.Store }
+
+// Scope returns the keys that the fold follows.
+func (f *Follower) Scope() kv.Scope { return f.cfg.Scope }
+
+// LogCreated returns the creation time of the log that the fold's rows come from, or 0 if that is unknown.
+func (f *Follower) LogCreated() int64 { return f.log.getIdentity().CreatedUnixNano }
+
 // rowFate is what a changed log has for a row of the store.
 type rowFate int
 

@@ -24,6 +24,8 @@ type Options struct {
 	Takes func(key string) bool
 	// Overwrite is as in Decide.
 	Overwrite bool
+	// Site is set if the bucket is the origin of the mirror that the operator has named.
+	Site *Site
 }
 
 // Comparison is a store and a listing of its bucket. It holds the bucket's keys in memory, and no values.
@@ -39,6 +41,9 @@ type Comparison struct {
 	unstored []string // the keys that have a value in the bucket and no row in the store, in order
 	began    time.Time
 	newLog   int64 // as in IsLater
+	// maySkip is true if the store may have followed a mirror of the bucket. A mirror can skip writes, so a key that the
+	// store lacks need not have been deleted.
+	maySkip bool
 }
 
 // message is a key's last message in the bucket. The zero value means that there is none.
@@ -48,7 +53,8 @@ type message struct {
 	digest        [sha256.Size]byte
 	op            kv.Op
 	owned, stored bool
-	purged        bool // the store has seen a purge of this value
+	// The store's journal has a delete or a purge of this value.
+	deleted, purged bool
 }
 
 func digestOf(value []byte, contentType string) [sha256.Size]byte {
@@ -64,6 +70,8 @@ type Step struct {
 	Rejected, Expired bool
 	// OutlivesTTL is true if the store's value has a TTL, and its table keeps expired rows.
 	OutlivesTTL bool
+	// Rewritten is true if the bucket has the value of a lasting row in a later message, as after an earlier restore.
+	Rewritten bool
 
 	last  *message
 	value plan.Value // for Add and Change
@@ -71,16 +79,17 @@ type Step struct {
 
 // Compare lists the bucket. s must stay open and unchanged while the result is used.
 func Compare(ctx context.Context, s store.Store, b kv.Bucket, o Options) (*Comparison, error) {
-	src, err := readSource(ctx, s, b.Name())
+	name := b.Name()
+	if o.Site != nil {
+		name = o.Site.Mirror.Name()
+	}
+	src, err := readSource(ctx, s, name)
 	if err != nil {
 		return nil, err
 	}
 	c := &Comparison{source: src, options: o, listed: map[string]*message{}, began: time.Now()}
 	if c.Log, err = b.Info(ctx); err != nil {
 		return nil, err
-	}
-	if created := c.Log.Created.UnixNano(); created != src.log {
-		c.newLog = created
 	}
 	if err := c.list(ctx, b); err != nil {
 		return nil, fmt.Errorf("list bucket %q: %w", b.Name(), err)
@@ -131,14 +140,12 @@ func (c *Comparison) match(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	c.Unrelated = !related && c.newLog != 0
-	if c.Unrelated && c.newLog < head.UnixNano {
-		return &refusal{fmt.Sprintf("the store is of another bucket %q: this one has none of its messages, and was created at %s, before the store's last write at %s",
-			c.Log.Bucket, journal.Stamp(c.newLog), journal.Stamp(head.UnixNano)),
-			"check --server and the servers' clocks; fold put-back copies rows to any bucket"}
+	c.placeLog()
+	if err := c.checkEnvironment(ctx, related); err != nil {
+		return err
 	}
 	for key, m := range c.listed {
-		if m.op == kv.OpPut && !m.stored && c.selects(key) {
+		if m.op == kv.OpPut && !m.stored && c.selects(key) && c.copies(key) {
 			c.unstored = append(c.unstored, key)
 		}
 	}
@@ -147,6 +154,13 @@ func (c *Comparison) match(ctx context.Context) error {
 		return &refusal{fmt.Sprintf("no key in the store's scope begins with %q", c.options.Prefix), "check the prefix; `fold rows DIR --keys` shows the store's keys"}
 	}
 	return nil
+}
+
+func (c *Comparison) ofAnotherBucket() error {
+	why := fmt.Sprintf("the store is of another bucket %q: this one has none of its messages, "+
+		"and was created at %s, before the store's last write at %s",
+		c.Log.Bucket, journal.Stamp(c.Log.Created.UnixNano()), journal.Stamp(c.source.head.UnixNano))
+	return &refusal{why, "check --server and the servers' clocks; fold put-back copies rows to any bucket"}
 }
 
 // Each calls f for the store's rows, and then for the keys that only the bucket has. Every call of Each has the same verdicts.
@@ -167,7 +181,7 @@ func (c *Comparison) Each(ctx context.Context, f func(Step) error) error {
 	for _, key := range c.unstored {
 		m := c.listed[key]
 		k := c.describe(m, c.source.head, c.source.rulesOf(key))
-		k.Doubt = m.at.Revision <= c.source.doubt
+		k.Doubt = m.at.Revision <= c.source.doubt || c.maySkip && !m.deleted
 		if err := f(Step{Key: key, Verdict: c.decide(key, k), last: m}); err != nil {
 			return err
 		}
@@ -200,6 +214,9 @@ func (c *Comparison) describe(m *message, known protocol.Moment, r rules) Key {
 }
 
 func (c *Comparison) decide(key string, k Key) Verdict {
+	if !c.copies(key) {
+		return Outside
+	}
 	v := Decide(k, c.options.Overwrite)
 	if v != Same && kv.WritableKey(key) != nil { // published to the bucket's subject directly
 		return Outside
@@ -245,6 +262,7 @@ func (c *Comparison) stepOfRow(key string, r store.Record) (s Step, err error) {
 	k.Equal = m.digest == digestOf(r.Value, r.ContentType) && !renewed
 	k.StoreOwned = rules.owned(r.Value)
 	k.Wanted = !s.Expired && !k.StoreOwned
+	s.Rewritten = k.Equal && k.Later && !k.StoreOwned && expires.IsZero()
 	s.Verdict = c.decide(key, k)
 	return s, nil
 }

@@ -37,12 +37,18 @@ type site struct {
 
 // withSite runs a test on the bucket "test", with the tables Route and Session, or on "tunnels", with the owned table Note.
 func withSite(t *testing.T, bucket string, scope kv.Scope, test func(*site)) {
+	withOptions(t, bucket, runtime.Options{Scope: scope}, test)
+}
+
+// withOptions is withSite for a node with any options.
+func withOptions(t *testing.T, bucket string, o runtime.Options, test func(*site)) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &site{T: t, log: kvtest.NewLog(kvtest.Options{Bucket: bucket, Limits: kvtest.Limits{AllowTTL: true}})}
 		var err error
 		s.store, err = logstore.Open(filepath.Join(t.TempDir(), "store"), logstore.Options{})
 		testkit.Must(s, err)
-		b := runtime.NewBuilder(s.log, s.store, runtime.Options{Scope: scope, Logger: slog.New(slog.DiscardHandler)})
+		o.Logger = slog.New(slog.DiscardHandler)
+		b := runtime.NewBuilder(s.log, s.store, o)
 		if bucket == "tunnels" {
 			_, err = ownedv1fold.RegisterNote(b)
 		} else {
@@ -87,6 +93,7 @@ func (s *site) want(b kv.Bucket, o Options, want string) map[string]plan.Change 
 	s.Helper()
 	c, err := Compare(s.Context(), s.store, b, o)
 	testkit.Must(s, err)
+	testkit.Must(s, c.FindDeletes(s.Context()))
 	var got []string
 	names := []string{Add: "add", Change: "change", Delete: "delete", Later: "later", Unsure: "unsure", Owned: "owned", Outside: "outside"}
 	testkit.Must(s, c.Each(s.Context(), func(step Step) error {

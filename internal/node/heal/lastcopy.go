@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/ahead"
 	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/nats/pace"
@@ -14,8 +15,8 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// lastCopyGuard keeps a node from obeying a permit while nobody has written its rows back. It lists the bucket only
-// after a write, and at a rate that does not grow with the fleet.
+// lastCopyGuard keeps a node from obeying a permit that may undo changes which the operator was not shown. It lists
+// the bucket only after a write, and at a rate that does not grow with the fleet.
 type lastCopyGuard struct {
 	err    error // of the last listing
 	permit Permit
@@ -39,7 +40,8 @@ func (g *lastCopyGuard) check(ctx context.Context, c Config, f *runtime.Fold, p 
 		return fmt.Errorf("read the permit's scope: %w", err)
 	}
 
-	key, listed, err := follower.Of(f).MissingRow(ctx, checked, p.Revision)
+	permit := ahead.Permit{Log: p.Log, Revision: p.Revision, Checked: checked}
+	key, listed, err := ahead.Unchecked(ctx, follower.Of(f), permit)
 	*g = lastCopyGuard{permit: p, next: time.Now().Add(pace.Listings(task.Of(f).Fleet.Nodes(), listed))}
 	if err != nil {
 		g.err = fmt.Errorf("compare the store with the new bucket: %w", err)
@@ -50,11 +52,12 @@ func (g *lastCopyGuard) check(ctx context.Context, c Config, f *runtime.Fold, p 
 	return g.err
 }
 
-// lastCopyError means that the fleet's permit would remove rows that nobody has written back.
+// lastCopyError means that the fleet's permit would undo a row or a delete that the operator was not shown.
 type lastCopyError struct{ dir, key string }
 
 func (e *lastCopyError) Error() string {
-	return fmt.Sprintf("the node ignores the fleet's permit, since nobody has written back its rows, such as %q", e.key)
+	return fmt.Sprintf("the node ignores the fleet's permit, which was checked for another scope: "+
+		"it differs from the bucket in keys such as %q, and may be newer or older", e.key)
 }
 
 // Hint returns advice for the operator.
@@ -63,7 +66,8 @@ func (e *lastCopyError) Hint() string {
 	if err != nil {
 		dir = e.dir
 	}
-	return fmt.Sprintf("to keep the rows, run `fold restore-bucket %[1]s --keep-later`, "+
-		"after which the node continues; to drop them, as after a restore from a newer node of its scope, "+
-		"run `fold adopt-log %[1]s --force`", shell.Words(dir))
+	return fmt.Sprintf("if this is the newest node of its scope, run `fold restore-bucket %[1]s --keep-later`, "+
+		"after which it continues; on an older node, that brings back rows that were deleted since; "+
+		"if a newer node was already written back, or the bucket is as you want it, "+
+		"run `fold adopt-log %[1]s --force`, which replaces this node's rows with the bucket's", shell.Words(dir))
 }

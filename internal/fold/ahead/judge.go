@@ -1,0 +1,67 @@
+package ahead
+
+import "github.com/typedfold/fold/internal/store/layout"
+
+// Verdict says whether a peer has a later change of a key than a store.
+type Verdict uint8
+
+const (
+	// NotLater means that the store has the peer's last change, or a later one.
+	NotLater Verdict = iota
+	// Unsure means that one side has a row, and that the other has either deleted it or never received it.
+	Unsure
+	// Later means that the peer has a write or a delete that the store may never have received.
+	Later
+)
+
+// Key is what a store and a peer have for a key that the bucket has evicted.
+type Key struct {
+	// Ours and Theirs are the revisions of the store's row and of the peer's, or 0 for no row.
+	Ours, Theirs uint64
+	// Cursor is the store's. A peer keeps the rows that it has received after that.
+	Cursor uint64
+	// Own is what the store has certainly received. KnowsGap is false if its release did not record where the updates
+	// that it has missed begin, so that Own vouches for none of the earlier ones.
+	Own      layout.Received
+	KnowsGap bool
+	// Peer is what the peer has certainly received, or nil if it runs a release that does not tell.
+	Peer *layout.Received
+}
+
+// Judge returns the verdict for a key. Stores keep no delete markers, but one that has received a row and lacks it
+// has applied its delete.
+func Judge(k Key) Verdict {
+	switch {
+	case k.Ours == k.Theirs, k.Theirs > k.Cursor:
+		return NotLater
+	case k.Theirs == 0:
+		return judgeOnlyOurs(k)
+	case k.Ours == 0:
+		return judgeOnlyTheirs(k)
+	case k.Theirs > k.Ours:
+		return Later
+	}
+	return NotLater
+}
+
+func judgeOnlyOurs(k Key) Verdict {
+	switch {
+	case k.Peer == nil:
+		return Unsure
+	case k.Peer.Has(k.Ours):
+		return Later
+	case k.Ours > k.Peer.Settled, k.Own.Has(k.Ours):
+		return NotLater
+	}
+	return Unsure // the store has read the row between two gaps, so the peer may have too
+}
+
+func judgeOnlyTheirs(k Key) Verdict {
+	switch {
+	case k.Own.Has(k.Theirs):
+		return NotLater
+	case k.Peer == nil && !k.KnowsGap:
+		return Unsure // otherwise one delete would bar the node that has applied it, and only that one
+	}
+	return Later
+}

@@ -1,0 +1,44 @@
+package ahead
+
+import (
+	"testing"
+
+	"github.com/typedfold/fold/internal/store/layout"
+)
+
+func TestJudge(t *testing.T) {
+	// Both nodes have read on to revision 200. The staler one had stopped at 100, and the further one at 130.
+	staler := &layout.Received{Settled: 200, CompleteTo: 100, MissedTo: 150}
+	further := &layout.Received{Settled: 200, CompleteTo: 130, MissedTo: 150}
+	behind := &layout.Received{Settled: 90}
+	vague := &layout.Received{Settled: 200, MissedTo: 150}
+
+	for name, c := range map[string]struct {
+		own, peer    *layout.Received
+		ours, theirs uint64
+		want         Verdict
+	}{
+		"the same row":                          {staler, further, 50, 50, NotLater},
+		"the peer has a later value":            {staler, further, 50, 110, Later},
+		"the store has a later value":           {further, staler, 110, 50, NotLater},
+		"the peer has a new row":                {staler, further, 0, 110, Later},
+		"the store has a new row":               {further, staler, 110, 0, NotLater},
+		"the peer has deleted the row":          {staler, further, 50, 0, Later},
+		"the store has deleted the row":         {further, staler, 0, 50, NotLater},
+		"the peer has read past the store":      {staler, further, 50, 201, NotLater},
+		"the peer has not come to the row":      {staler, behind, 120, 0, NotLater},
+		"both may have missed the row":          {staler, further, 140, 0, Unsure},
+		"an older peer lacks the row":           {staler, nil, 50, 0, Unsure},
+		"an older peer has a new row":           {staler, nil, 0, 110, Later},
+		"an older peer has a deleted row":       {further, nil, 0, 50, NotLater},
+		"older nodes differ in a row":           {vague, nil, 0, 50, Unsure},
+		"older nodes differ in a value":         {vague, nil, 50, 110, Later},
+		"a store without a record lacks a row":  {vague, further, 0, 50, Later},
+		"a peer without a record lacks the row": {further, vague, 50, 0, NotLater},
+	} {
+		k := Key{Ours: c.ours, Theirs: c.theirs, Cursor: 200, Own: *c.own, KnowsGap: c.own != vague, Peer: c.peer}
+		if got := Judge(k); got != c.want {
+			t.Errorf("%s: got the verdict %d, want %d", name, got, c.want)
+		}
+	}
+}

@@ -1,0 +1,22 @@
+package ahead
+
+import (
+	"context"
+
+	"github.com/typedfold/fold/internal/fold/follower"
+	"github.com/typedfold/fold/internal/fold/restore"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// Unchecked returns a key because of which a stopped fold must not follow a permit, or "". The permit would undo the
+// fold's row or delete of that key, and the operator was not shown that. listed counts the keys read from the log.
+func Unchecked(ctx context.Context, f *follower.Follower, p Permit) (key string, listed uint64, _ error) {
+	key, listed, err := f.MissingRow(ctx, p.Checked, p.Revision)
+	bucket, isBucket := f.Log().(kv.Bucket)
+	if key != "" || err != nil || !isBucket || p.Checked.Covers(f.Scope()) {
+		return key, listed, err
+	}
+
+	key, more, err := restore.FirstUndone(ctx, f.Store(), bucket, f.Scope(), p.Checked)
+	return key, listed + more, err
+}

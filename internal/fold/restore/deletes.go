@@ -1,0 +1,44 @@
+package restore
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/typedfold/fold/internal/fold/journal"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// FindDeletes looks in the store's journal for the keys that were deleted after the bucket's value was written.
+// EachChange then repeats a purge as a purge. For a store that has followed a mirror, the journal is also the only
+// proof that a key was deleted. Nothing changes for a store without a journal.
+func (c *Comparison) FindDeletes(ctx context.Context) error {
+	if len(c.unstored) == 0 {
+		return nil
+	}
+
+	isUnstored := func(key string) bool {
+		_, found := slices.BinarySearch(c.unstored, key)
+		return found
+	}
+	s := c.source.Store
+	history, err := journal.Read(ctx, journal.Beside(s.Info().Path), s, s.Cursor(), journal.Query{Takes: isUnstored})
+	if errors.Is(err, journal.ErrNotCovered) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+
+	for _, change := range history.Changes {
+		m := c.listed[change.Key]
+		if IsLater(m.at, change.At, c.newLog) {
+			continue
+		}
+
+		isDelete := change.Op == kv.OpDelete || change.Op == kv.OpPurge
+		m.deleted = m.deleted || isDelete && !change.Repaired
+		m.purged = m.purged || change.Op == kv.OpPurge && c.Log.Markers.Rollup
+	}
+	return nil
+}

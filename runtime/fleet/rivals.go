@@ -1,0 +1,164 @@
+package fleet
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/typedfold/fold/internal/fold/ahead"
+	"github.com/typedfold/fold/internal/fold/follower"
+	"github.com/typedfold/fold/internal/fold/settle"
+	"github.com/typedfold/fold/internal/store/layout"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// This file finds the nodes that would take the rows of a store if fold confirm declared them correct.
+
+// aheadOwner lets the fold command reach a fleet's recovery.
+type aheadOwner = ahead.Owner
+
+// recovery implements ahead.Asker.
+type recovery struct{ *Fleet }
+
+// place is what a node follows. The roster has it, so that it is known of a missing node too. Its fields are zero if
+// they are unknown, as for a node of an earlier release.
+type place struct {
+	// Scope is a hash, since a scope can be longer than an entry.
+	Scope string `json:"scope_sum,omitempty"`
+	// Log is the creation time of the node's bucket or mirror.
+	Log int64 `json:"log,omitempty"`
+}
+
+func scopeSum(s kv.Scope) string { return fmt.Sprintf("%016x", xxhash.Sum64String(s.String())) }
+
+// place does not read the store, which may hang.
+func (r *responder) place() place {
+	f := follower.Of(r.fold)
+	return place{Scope: scopeSum(f.Scope()), Log: f.LogCreated()}
+}
+
+// coverage is the part of a log that a node has certainly applied. Its last three fields are as in layout.Received.
+type coverage struct {
+	Log        int64  `json:"log"`
+	Settled    uint64 `json:"settled"`
+	CompleteTo uint64 `json:"complete_to,omitempty"`
+	MissedTo   uint64 `json:"missed_to,omitempty"`
+}
+
+// addCoverage adds the node's coverage to an answer, or marks that as failed.
+func (r *responder) addCoverage(a *answer) {
+	if _, _, err := r.stored(); err != nil { // it notices a store that hangs
+		a.Failed = true
+		return
+	}
+
+	f := follower.Of(r.fold)
+	got, err := receivedBy(f.Store())
+	a.Coverage = &coverage{Log: f.LogCreated(), Settled: got.Settled, CompleteTo: got.CompleteTo, MissedTo: got.MissedTo}
+	a.Failed = err != nil
+}
+
+func receivedBy(s store.Store) (layout.Received, error) {
+	snap, err := s.Snapshot()
+	if err != nil {
+		return layout.Received{}, err
+	}
+	received, err := layout.ReadReceived(snap)
+	return received, cmp.Or(err, snap.Close())
+}
+
+// rival is a running node that would take the store's rows.
+type rival struct {
+	Node
+	// received is nil for a node of an earlier release.
+	received      *layout.Received
+	later, unsure []string
+}
+
+// stoppedByChangedLog reports whether the node waits for a permit, since its bucket was re-created or restored.
+func (n Node) stoppedByChangedLog() bool {
+	stoppedBy := func(cause error) bool { return slices.Contains(n.Problems, "FoldStopped: "+cause.Error()) }
+	return stoppedBy(kv.ErrLogReplaced) || stoppedBy(kv.ErrLogRewound)
+}
+
+// scopeText returns the node's scope as kv.Scope writes it.
+func (n Node) scopeText() string { return cmp.Or(n.Scope, kv.AllKeys().String()) }
+
+// hasScope reports whether the node has this scope, or may have it.
+func (n Node) hasScope(scope kv.Scope) bool {
+	if n.place.Scope != "" {
+		return n.place.Scope == scopeSum(scope)
+	}
+	return n.Missing || n.Unreachable || n.scopeText() == scope.String()
+}
+
+// findRivals returns the running nodes to compare the store with, and reports those that did not answer. A store
+// without a scope also serves the nodes that have one.
+func (c *storeComparer) findRivals(ctx context.Context) ([]*rival, error) {
+	nodes, err := c.Nodes(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	answers := map[string]bool{}
+	for _, n := range nodes {
+		answers[n.Name] = answers[n.Name] || !n.Missing
+	}
+
+	var running []*Node
+	for _, n := range nodes {
+		isOwn := n.Name == c.source.Node && !n.Duplicate
+		hasOtherLog := n.place.Log != 0 && n.place.Log != c.log
+		switch {
+		case isOwn, !n.hasScope(c.scope) && !c.scope.IsAll(), n.stoppedByChangedLog():
+		case !n.Missing && !n.Unreachable:
+			running = append(running, &n)
+		case hasOtherLog, n.Missing && answers[n.Name]: // the latter is the entry of a process that was replaced
+		case n.Missing && n.hasScope(c.scope):
+			c.report.Missing = append(c.report.Missing, n.Name)
+		default:
+			c.report.Skipped = append(c.report.Skipped, n.Name)
+		}
+	}
+
+	c.report.Missing = slices.Compact(c.report.Missing)
+	return c.askCoverage(ctx, running)
+}
+
+// askCoverage returns those of the nodes that follow the store's log, with what they have received of it.
+func (c *storeComparer) askCoverage(ctx context.Context, nodes []*Node) (rivals []*rival, _ error) {
+	// Asked about a head, a node of an earlier release at least names its mirror.
+	answers, err := c.askEach(ctx, question{Kind: askServes, Head: &settle.Head{Log: c.log}, Coverage: true}, nodes)
+	if err != nil {
+		return nil, err
+	}
+
+	for _, n := range nodes {
+		a := answers[n.instance]
+		if a == nil {
+			c.report.Unfinished = append(c.report.Unfinished, n.Name)
+			continue
+		}
+
+		r := &rival{Node: *n}
+		log := c.opened.Created.UnixNano()
+		mayHaveMissed := slices.Contains(n.Problems, "FoldUnconfirmed")
+		if has := a.Coverage; has != nil {
+			r.received = &layout.Received{Settled: has.Settled, CompleteTo: has.CompleteTo, MissedTo: has.MissedTo}
+			log = has.Log
+			mayHaveMissed = has.MissedTo != 0
+		} else if a.Mirror != nil {
+			log = a.Mirror.ID
+		}
+
+		// A node of a narrower scope that has missed nothing takes no artifact.
+		if cmp.Or(log, c.log) == c.log && (n.hasScope(c.scope) || mayHaveMissed) {
+			rivals = append(rivals, r)
+		}
+	}
+	return rivals, nil
+}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/fold/ahead"
 	"github.com/typedfold/fold/internal/node/heal"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/sys/backoff"
@@ -32,8 +33,14 @@ func (p *program) adoptFleet(ctx context.Context, f *adoptFlags, path string, pr
 		if err != nil {
 			return err
 		}
-		if err := checkExample(ctx, x, a, info); err != nil || f.dryRun {
+		if err := checkExample(ctx, x, a, info); err != nil {
 			return err
+		}
+		if !f.force {
+			a.askForHolds(ctx, x, info)
+		}
+		if f.dryRun {
+			return nil
 		}
 		p.warnOfOtherScopes(x.scope, f.force)
 		if err := p.confirmAdoption(ctx, f, a, prog); err != nil {
@@ -43,8 +50,13 @@ func (p *program) adoptFleet(ctx context.Context, f *adoptFlags, path string, pr
 		if err != nil {
 			return err
 		}
+		facts, err := layout.FactsOf(x.store)
+		if err != nil {
+			return err
+		}
 		a.Outcome = adoptPermitted
 		permit := heal.PermitFor(info)
+		permit.StoreWritten = facts.LastMessage().UnixNano
 		if !f.force {
 			permit.Checked = x.scope.String()
 		}
@@ -63,15 +75,52 @@ func (p *program) adoptFleet(ctx context.Context, f *adoptFlags, path string, pr
 	return nil
 }
 
+// askForHolds finds the running nodes that will ignore the permit. It finds none if they can't be asked, which must not
+// keep the permit from the others.
+func (a *adoption) askForHolds(ctx context.Context, x *pair, log kv.LogInfo) {
+	x.prog.step("asking the nodes")
+
+	// The rest of --timeout is for the permit, and a site may be cut off from the roster at its hub.
+	if deadline, ok := ctx.Deadline(); ok {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)/3)
+		defer cancel()
+	}
+	opening, cancel := context.WithTimeout(ctx, askTime)
+	defer cancel()
+
+	nodes, err := x.openFleet(opening, a.Bucket)
+	if err != nil {
+		return
+	}
+	permit := ahead.Permit{Log: log.Created.UnixNano(), Revision: log.Last, Checked: x.scope}
+	holds, _ := ahead.Of(nodes).HeldBack(ctx, permit)
+	a.Held = holds.Held
+	a.MayBeHeld = holds.Unknown
+}
+
+// writeHolds writes the lines about the nodes that will ignore the permit.
+func (a *adoption) writeHolds(w io.Writer) {
+	if len(a.Held) > 0 {
+		cli.Line(w, "stay stopped", findingsText(a.Held)+": these differ from the bucket, and may be newer or older; "+
+			"fold status on each says how to go on")
+	}
+	if len(a.MayBeHeld) > 0 {
+		cli.Line(w, "may stay stopped", fit(a.MayBeHeld, namesWidth)+
+			": these have other scopes, and did not say whether they differ from the bucket")
+	}
+}
+
 // warnOfOtherScopes warns that a store with a scope does not show what the other nodes lose.
 func (p *program) warnOfOtherScopes(scope kv.Scope, force bool) {
 	if scope.IsAll() {
 		return
 	}
 
-	effect := "they stay stopped until that is done, but those of earlier releases lose their rows"
+	effect := "those that differ from the bucket stay stopped until that is done, " +
+		"but nodes of earlier releases may lose their changes"
 	if force {
-		effect = "with --force, they lose the rows that the bucket lacks"
+		effect = "with --force, they lose the rows, values and deletes that the bucket lacks"
 	}
 	p.printWarning(fmt.Sprintf("this store has only the scope %s; nodes with other scopes need "+
 		"fold restore-bucket with their own stores; %s", scope, effect))

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/fold/ahead"
 	"github.com/typedfold/fold/internal/store/layout"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/foldhttp"
@@ -48,6 +49,9 @@ type adoption struct {
 	Examples exampleKeys `json:"examples"`
 	// Fleet is true if the permit is for all nodes of the bucket. The counts are those of the fold at Path.
 	Fleet bool `json:"fleet,omitempty"`
+	// Held has the running nodes that will ignore the fleet's permit. MayBeHeld names those that did not say.
+	Held      []ahead.Finding `json:"held,omitempty"`
+	MayBeHeld []string        `json:"may_be_held,omitempty"`
 
 	program *program
 	// restorable is true if the bucket has lost writes, and fold restore-bucket takes the store.
@@ -66,8 +70,9 @@ The permit works once. It becomes invalid if the bucket is re-created again or t
 
 With --fleet the permit goes through NATS to every node of fold.Open that a re-created or restored bucket has stopped,
 also to one that is down now. DIR is then any of these nodes, or an artifact of one, and shows what that one will lose.
-If nodes differ in scope, first run fold restore-bucket to its end on one of each. Without --force, a node of another
-scope stays stopped until its rows are written back.
+If nodes differ in scope, first run fold restore-bucket to its end on the newest node of each. Without --force, a node
+of another scope stays stopped while it has rows, values or deletes that the bucket lacks. The command names the running
+nodes that will, if they use fold.Join and the NATS user also has the role observer.
 
 A fleet's permit is valid only for this re-creation or restore, and for each node until it has caught up. Nodes find
 it within 15 s, or 35 ms per node in a large fleet.
@@ -134,7 +139,7 @@ func (p *program) confirmAdoption(ctx context.Context, f *adoptFlags, a *adoptio
 	needsForce := removesAll && (f.yes || f.fleet)
 	if needsForce && !f.force {
 		return &cli.Error{Code: cli.ExitFailed, Err: fmt.Errorf("bucket %q has none of the fold's %s; nothing was changed", a.Bucket, plural(a.Rows, "key")),
-			Advice: "to keep the rows, first run " + a.keepCommand() + "; to remove them all, add --force"}
+			Advice: "to keep the rows, first run " + a.keepCommand() + onNewest + "; to remove them all, add --force"}
 	}
 	return p.confirm(ctx, &f.changeFlags, a.String(), prog)
 }
@@ -244,6 +249,9 @@ func sawPermit(r *runtime.RepairReport, permit repair.Permit) bool {
 		slices.ContainsFunc(r.Decisions, func(d repair.Decision) bool { return d.Kernel == "permit_applies" })
 }
 
+// onNewest follows the advice to run keepCommand.
+const onNewest = " (if another node is newer, run it there, or deleted rows come back)"
+
 // keepCommand returns the command that writes what the fold would lose to the bucket.
 func (a *adoption) keepCommand() string {
 	if a.restorable {
@@ -265,15 +273,16 @@ func (a *adoption) String() string {
 	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 	cli.Line(t, "such as", a.Examples.String())
 	cli.Line(t, "older", unlessZero(a.Older, "row goes back to an earlier value", "rows go back to an earlier value"))
+	a.writeHolds(t)
 	switch {
 	case a.Fleet && a.Outcome != adoptDryRun:
 		cli.Line(t, "next", a.program.backquoted("top", "--bucket", a.Bucket)+" shows the nodes that are still stopped")
 	case a.Outcome == adoptPermitted:
 		cli.Line(t, "next", "start or restart its process")
 	case a.Outcome == adoptDryRun && a.Older > 0 && a.restorable:
-		cli.Line(t, "hint", "to keep the fold's values and deletes, first run "+a.keepCommand())
+		cli.Line(t, "hint", "to keep the fold's values and deletes, first run "+a.keepCommand()+onNewest)
 	case a.Outcome == adoptDryRun && a.Removed > 0:
-		cli.Line(t, "hint", "to keep these rows, first run "+a.keepCommand())
+		cli.Line(t, "hint", "to keep these rows, first run "+a.keepCommand()+onNewest)
 	}
 	_ = t.Flush() // to a buffer
 	return b.String()

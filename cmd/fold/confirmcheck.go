@@ -117,6 +117,10 @@ func (x *confirmRun) checkNode(ctx context.Context) error {
 		return err
 	}
 
+	if s.Fleet != nil {
+		x.node = s.Fleet.Name
+	}
+
 	if s.State != runtime.StateLive || s.CatchingUp {
 		return unconfirmable(x.hintCatchUp(), "the node in %s is %s, and has not caught up", x.Path, s.State)
 	}

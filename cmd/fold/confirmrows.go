@@ -31,6 +31,7 @@ import (
 type confirmFlags struct {
 	changeFlags
 	artifacts, scratch string
+	force              bool
 }
 
 // Outcomes of fold confirm.
@@ -54,11 +55,14 @@ type confirmation struct {
 	// Key names the nodes' artifacts in their object store, and Artifact the one that was published.
 	Key      string `json:"key"`
 	Artifact string `json:"artifact,omitempty"`
+	// Compared names the nodes whose rows were compared with the store, and Skipped says what was not compared.
+	Compared []string `json:"compared,omitempty"`
+	Skipped  []string `json:"skipped,omitempty"`
 }
 
 func (p *program) confirmVerb() *cobra.Command {
 	f := &confirmFlags{}
-	c := p.verb("confirm DIR", "Declare one node's rows correct, to end a doubt that all nodes have",
+	c := p.verb("confirm DIR", "Declare one node's rows correct, after all nodes have missed writes",
 		`Declare the rows of a running or stopped node correct, after all nodes have missed evicted writes.
 Those writes are lost for good: a row may keep an older value, be missing, or remain although it was deleted.
 The command shows which revisions may be lost, and asks for confirmation.
@@ -70,8 +74,13 @@ newer version of a row keeps it, so compare the nodes afterwards with fold verif
 The command waits until a running node has taken the artifact. The others follow within a minute, plus the time of
 their download. A store with a scope confirms only the nodes with the same scope, and a store on a mirror only its site.
 
-If DIR has a doubt and a running node has none, it refuses, since that node corrects the others. A stopped node may be
-too far behind the others; start it first.`,
+It first compares DIR with the running nodes that would take its rows. It refuses if one has a later write or delete,
+or if a node of the same scope is missing; --force skips this comparison. A node that was shut down is not seen, so
+start all nodes first. If the nodes can't be asked, the command warns and goes on.
+
+It also refuses if DIR may have missed writes and a running node has missed none, since that node corrects the others.
+
+The NATS user needs the roles reader and exporter, and observer for the comparison, which also needs fold.Join.`,
 		1, &f.json, func(ctx context.Context, args []string) error {
 			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error {
 				return p.confirmRows(ctx, f, args[0], prog)
@@ -81,6 +90,7 @@ too far behind the others; start it first.`,
 		"`URL` of the object store that the nodes pass to fold.Artifacts (default in NATS)")
 	c.Flags().StringVar(&f.scratch, "scratch", "",
 		"the `folder` for the artifact until it is published (default in or beside the store)")
+	c.Flags().BoolVar(&f.force, "force", false, "don't compare the nodes, so that their later changes may be lost")
 	f.changeFlags.add(c)
 	return c
 }
@@ -97,6 +107,8 @@ type confirmRun struct {
 	scope kv.Scope
 	size  uint64
 	live  bool
+	// node is the name of a running node in its fleet, or "".
+	node string
 	// expired is true for a stopped store that can't resume from its cursor.
 	expired bool
 
@@ -146,6 +158,9 @@ func (x *confirmRun) run(ctx context.Context) error {
 		return err
 	}
 	if err := x.checkFleet(ctx); err != nil {
+		return err
+	}
+	if err := x.compareFleet(ctx); err != nil {
 		return err
 	}
 
@@ -357,12 +372,12 @@ func (x *confirmRun) taken(ctx context.Context) (bool, error) {
 }
 
 func (x *confirmRun) notTaken(limit time.Duration) error {
-	who := "the node still has a doubt"
+	who := "the node still reports missed writes"
 	hint := "check that the nodes have fold.Artifacts with this object store and the default repair mode; " +
 		x.p.backquoted("status", x.Path) + " shows whether this one fails to download, or has missed more writes"
 	if !x.live {
 		who = "no running node has taken it"
-		hint = fmt.Sprintf("their doubt or their last start may be later than revision %d, where %s stopped; "+
+		hint = fmt.Sprintf("they may have missed writes or restarted after revision %d, where %s stopped; "+
 			"run the command on the directory of a running node", x.Cursor.Revision, x.Path)
 	}
 
@@ -381,14 +396,15 @@ func (x *confirmRun) text() string {
 
 	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
 	if !x.scope.IsAll() {
-		cli.Line(t, "scope", x.Scope+"; nodes with another scope keep their rows and their doubt")
+		cli.Line(t, "scope", x.Scope+"; nodes with another scope are not affected")
 	}
-	lost := "nothing up to its cursor, since the store has no doubt"
+	lost := "nothing up to its cursor, since the store has missed no writes"
 	if x.LostUpTo != 0 {
 		lost = fmt.Sprintf("writes and deletes from revision %d up to revision %d "+
 			"that left the bucket before this node read them", x.LostAfter+1, x.LostUpTo)
 	}
 	cli.Line(t, "may be lost", lost)
+	cli.Line(t, "compared", x.comparedText())
 	if x.expired {
 		cli.Line(t, "expired", fmt.Sprintf("the store lacks the evicted writes after revision %d; "+
 			"only a node that has missed none of those can take its rows", x.Cursor.Revision))
@@ -399,7 +415,7 @@ func (x *confirmRun) text() string {
 	compare := x.p.backquoted("verify", "--fleet", "--bucket", x.Bucket) + " shows whether the nodes still differ"
 	switch x.Outcome {
 	case confirmDryRun:
-		cli.Line(t, "other nodes", "those in doubt take these rows, and remove the rows that this store lacks")
+		cli.Line(t, "other nodes", "those that may have missed writes take these rows, and remove any others")
 	case confirmPublished:
 		cli.Line(t, "next", "no node has answered, so start this one, then the others; a minute later, "+compare)
 	case confirmDone:

@@ -14,6 +14,7 @@ import (
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/fold/plan"
+	"github.com/typedfold/fold/internal/fold/restore"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/foldhttp"
 	"github.com/typedfold/fold/runtime/kv"
@@ -27,6 +28,8 @@ type putBackFlags struct {
 
 	prefix keyPrefix
 	since  time.Time
+	// site is set if the bucket is the origin of the mirror that was named.
+	site *restore.Site
 }
 
 // putBackResult counts the rows of the source: Rows = Present + Skipped + Selected, and after writing
@@ -40,6 +43,8 @@ type putBackResult struct {
 	Present  uint64      `json:"present"`
 	Skipped  uint64      `json:"skipped"`
 	Selected uint64      `json:"selected"`
+	// ComparedWith is set at a site.
+	ComparedWith string `json:"compared_with,omitempty"`
 	// Unmarked counts the keys that --deleted-since skipped because they have no delete marker.
 	Unmarked uint64 `json:"unmarked,omitempty"`
 	// Deleted counts the selected keys that have a delete marker.
@@ -55,7 +60,8 @@ type putBackResult struct {
 	// Incomplete gives the reason for exit code 1.
 	Incomplete string `json:"incomplete,omitempty"`
 
-	withTTL uint64 // how many of the selected values had a TTL
+	withTTL  uint64 // how many of the selected values had a TTL
+	filtered uint64 // how many of the skipped keys are outside the mirror's filter
 }
 
 func (p *program) putBackVerb() *cobra.Command {
@@ -71,6 +77,9 @@ fold restore-bucket DIR --keep-later instead. It respects later deletes, and kee
 
 With --rejected, instead replace each value that the fold rejected with the last one that it accepted.
 The exit code is then 1 if the fold has no such value for one of them.
+
+At a site, the command compares the store with the mirror's origin, and skips the keys outside the mirror's filter.
+If the origin can't be read, it warns and compares the store with the mirror.
 
 The bucket must exist, and its keys must fit in memory. An artifact is verified first. Keys that aged out return
 too, and a key whose newest value was rejected gets the last accepted one. Values keep their content type but lose
@@ -133,9 +142,12 @@ func isRejected(row *foldhttp.Row, last lastMessage) bool {
 	return row.Rejected && last == lastMessage{row.Revision, row.Time.UnixNano(), kv.OpPut}
 }
 
+// isFiltered reports whether a key is outside the filter of the site's mirror.
+func (f *putBackFlags) isFiltered(key string) bool { return f.site != nil && !f.site.Copies(key) }
+
 // choose returns the value to write for a row. If that is nil, present reports whether the bucket needs none.
 func (f *putBackFlags) choose(row *foldhttp.Row, last lastMessage) (value *foldhttp.Row, present bool) {
-	if !f.prefix.takes(row.Key) {
+	if !f.prefix.takes(row.Key) || f.isFiltered(row.Key) {
 		return nil, false
 	}
 	value = row
@@ -159,6 +171,12 @@ func (f *putBackFlags) choose(row *foldhttp.Row, last lastMessage) (value *foldh
 }
 
 func (p *program) putBack(ctx context.Context, f *putBackFlags, path string, x *pair) error {
+	site, comparedWith, err := p.compareAtSite(ctx, x, false)
+	if err != nil {
+		return err
+	}
+	f.site = site
+
 	log, err := x.bucket.Info(ctx)
 	if err != nil {
 		return err
@@ -168,6 +186,7 @@ func (p *program) putBack(ctx context.Context, f *putBackFlags, path string, x *
 		return err
 	}
 	r := &putBackResult{Source: path, Cursor: cursorOf(x.store.Cursor()), Bucket: x.bucket.Name(), DryRun: f.dryRun, Examples: exampleKeys{}}
+	r.ComparedWith = comparedWith
 	err = foldhttp.ScanRows(ctx, x.store, f.prefix.text, func(row foldhttp.Row) error {
 		if !f.prefix.takes(row.Key) {
 			return nil
@@ -183,7 +202,9 @@ func (p *program) putBack(ctx context.Context, f *putBackFlags, path string, x *
 			r.Present++
 		case value == nil:
 			r.Skipped++
-			if kv.WritableKey(row.Key) != nil {
+			if f.isFiltered(row.Key) {
+				r.filtered++
+			} else if kv.WritableKey(row.Key) != nil {
 				r.InvalidKeys.add(row.Key)
 			} else if _, known := listed[row.Key]; !known && !f.since.IsZero() {
 				r.Unmarked++
@@ -215,6 +236,10 @@ func (p *program) putBack(ctx context.Context, f *putBackFlags, path string, x *
 	}
 	if err := p.checkPrefix(&f.prefix, path, since...); err != nil {
 		return err
+	}
+	if r.filtered > 0 {
+		p.printWarning(counted(r.filtered, "row is", "rows are") +
+			" outside the mirror's filter, and skipped; to write those, run the command against the hub's server")
 	}
 	if r.withTTL > 0 {
 		fmt.Fprintf(p.Stderr, "fold: warning: %s, even if it has ended; to keep TTLs, see fold restore-bucket --help\n",
@@ -282,6 +307,7 @@ func (r *putBackResult) text(verb string, n uint64) string {
 		cli.Line(t, "such as", r.Examples.String())
 		cli.Line(t, "deleted", unlessZero(r.Deleted, "of them has a delete marker in the bucket", "of them have a delete marker in the bucket"))
 	}
+	cli.Line(t, "compared", comparedWithText(r.ComparedWith))
 	cli.Line(t, "present", unlessZero(r.Present, "has a value in the bucket", "have a value in the bucket"))
 	cli.Line(t, "skipped", unlessZero(r.Skipped, "is excluded by the flags, or has no accepted value or an invalid key",
 		"are excluded by the flags, or have no accepted value or an invalid key"))

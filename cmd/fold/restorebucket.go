@@ -31,20 +31,23 @@ type restoreFlags struct {
 
 // restoreResult lists the keys of fold restore-bucket by what was planned for them.
 type restoreResult struct {
-	Source  string      `json:"source"`
-	Cursor  cursorFacts `json:"cursor"`
-	Bucket  string      `json:"bucket"`
-	DryRun  bool        `json:"dry_run"`
-	Tables  []string    `json:"tables"`
-	Scope   string      `json:"scope"`
-	Same    uint64      `json:"same"`
-	Add     []string    `json:"add,omitempty"`
-	Change  []string    `json:"change,omitempty"`
-	Delete  []string    `json:"delete,omitempty"`
-	Later   []string    `json:"later,omitempty"`
-	Unsure  []string    `json:"unsure,omitempty"`
-	Owned   []string    `json:"owned,omitempty"`
-	Outside []string    `json:"outside,omitempty"`
+	Source string      `json:"source"`
+	Cursor cursorFacts `json:"cursor"`
+	Bucket string      `json:"bucket"`
+	DryRun bool        `json:"dry_run"`
+	Tables []string    `json:"tables"`
+	Scope  string      `json:"scope"`
+	// ComparedWith is set at a site.
+	ComparedWith string `json:"compared_with,omitempty"`
+
+	Same    uint64   `json:"same"`
+	Add     []string `json:"add,omitempty"`
+	Change  []string `json:"change,omitempty"`
+	Delete  []string `json:"delete,omitempty"`
+	Later   []string `json:"later,omitempty"`
+	Unsure  []string `json:"unsure,omitempty"`
+	Owned   []string `json:"owned,omitempty"`
+	Outside []string `json:"outside,omitempty"`
 	// The keys of Rejected and Expired count in one of the fields above too.
 	Rejected []string `json:"rejected,omitempty"`
 	Expired  []string `json:"expired,omitempty"`
@@ -55,6 +58,7 @@ type restoreResult struct {
 	Incomplete string `json:"incomplete,omitempty"`
 
 	outliving []string // the keys that get a TTL, and that nodes keep beyond it
+	rewritten int      // counts restore.Step.Rewritten
 }
 
 func (p *program) restoreBucketVerb() *cobra.Command {
@@ -86,6 +90,13 @@ Values keep their content type, and the bucket's max age restarts for each writt
   - If its table drops expired rows, a key with a TTL gets the remaining TTL, or counts as deleted if none remains.
     Otherwise it gets the whole TTL, or none if the node has no journal.
 
+Run it on the newest node of each scope. An older store brings back the rows that were deleted after it stopped, so the
+command warns if a running node is further, or if the rows seem to have been written back already.
+
+At a site, it compares the store with the mirror's origin, and leaves the keys outside the mirror's filter alone. A
+mirror can skip writes, so a key is deleted only if the node's journal has its delete; any other is reported as unsure.
+If the origin can't be read, the command refuses, and a dry run uses the mirror.
+
 The command refuses a store whose first load is incomplete, or that belongs to another bucket, even one of the same
 name. The bucket's keys, but not its values, must fit in memory.`,
 		1, &f.json, func(ctx context.Context, args []string) (err error) {
@@ -114,8 +125,14 @@ name. The bucket's keys, but not its values, must fit in memory.`,
 }
 
 func (p *program) restoreBucket(ctx context.Context, f *restoreFlags, path string, x *pair) error {
+	site, comparedWith, err := p.compareAtSite(ctx, x, !f.dryRun)
+	if err != nil {
+		return err
+	}
 	x.prog.step("reading the bucket")
-	c, err := restore.Compare(ctx, x.store, x.bucket, restore.Options{Scope: x.scope, Prefix: f.prefix.text, Takes: f.prefix.takes, Overwrite: f.overwrite})
+	c, err := restore.Compare(ctx, x.store, x.bucket, restore.Options{
+		Scope: x.scope, Prefix: f.prefix.text, Takes: f.prefix.takes, Overwrite: f.overwrite, Site: site,
+	})
 	if err != nil {
 		return err
 	}
@@ -124,6 +141,7 @@ func (p *program) restoreBucket(ctx context.Context, f *restoreFlags, path strin
 		fmt.Fprintf(p.Stderr, "fold: warning: can't read the journal, so purged keys get a plain delete: %v\n", err)
 	}
 	r := &restoreResult{Source: path, Cursor: cursorOf(x.store.Cursor()), Bucket: x.bucket.Name(), DryRun: f.dryRun, Tables: c.Tables(), Scope: x.scope.String()}
+	r.ComparedWith = comparedWith
 	if err := c.Each(ctx, r.note); err != nil {
 		return err
 	}
@@ -145,6 +163,11 @@ func (p *program) restoreBucket(ctx context.Context, f *restoreFlags, path strin
 		}
 	}
 	total := uint64(len(r.Add) + len(r.Change) + len(r.Delete))
+	if total > 0 && !f.overwrite {
+		if err := p.warnOfNewerStores(ctx, x, c.Log, r); err != nil {
+			return err
+		}
+	}
 	if f.dryRun {
 		return p.reportRestore(f, r, r.text("Would write", total))
 	}
@@ -184,7 +207,7 @@ func (p *program) warnOfUnconfirmed(s store.Store, path string) error {
 	}
 	fmt.Fprintf(p.Stderr, "fold: warning: the store has %s, so this may undo deletes and writes that its node missed; "+
 		"use a node without unconfirmed rows, or check them with %s; "+
-		"to only end the doubt, see `fold confirm --help`\n",
+		"to declare the rows correct without writing them, see `fold confirm --help`\n",
 		rows, p.backquoted("rows", path, "--unconfirmed"))
 	return nil
 }
@@ -214,6 +237,9 @@ func (r *restoreResult) note(s restore.Step) error {
 	} else {
 		r.Same++
 	}
+	if s.Rewritten {
+		r.rewritten++
+	}
 	if s.Rejected {
 		r.Rejected = append(r.Rejected, s.Key)
 	}
@@ -237,8 +263,13 @@ func (p *program) reportRestore(f *restoreFlags, r *restoreResult, text string) 
 	if !f.keepLater {
 		differ(r.Later, "key was written later", "keys were written later", "add --keep-later to accept the later writes, or --overwrite to undo them")
 	}
+	hintUnsure := "use another node, write or delete the unsure keys yourself, or delete them with --overwrite"
+	if r.ComparedWith != "" {
+		hintUnsure = "the site's mirror may have skipped the unsure keys, so use a node at the hub, " +
+			"or delete those that should be gone yourself"
+	}
 	differ(r.Unsure, "key has no value in the store, and may not have been deleted", "keys have no value in the store, and may not have been deleted",
-		"use another node, write or delete the unsure keys yourself, or delete them with --overwrite")
+		hintUnsure)
 	differ(r.Conflicts, "key changed during the run", "keys changed during the run", "run the command again")
 	if len(reasons) > 0 {
 		r.Incomplete = "the bucket differs from the store: " + strings.Join(reasons, "; ")
@@ -261,6 +292,7 @@ func (r *restoreResult) text(verb string, n uint64) string {
 	if r.Scope != runtime.AllKeys().String() {
 		cli.Line(t, "scope", r.Scope)
 	}
+	cli.Line(t, "compared", comparedWithText(r.ComparedWith))
 	cli.Line(t, "same", unlessZero(r.Same, "needs no write", "need no write"))
 	line := func(label string, keys []string, one, many string) {
 		shown, more := keys, ""
@@ -278,7 +310,12 @@ func (r *restoreResult) text(verb string, n uint64) string {
 	const unsure = "left alone, since the store has neither a value nor proof of a delete"
 	line("unsure", r.Unsure, unsure, unsure)
 	line("owned", r.Owned, "left to its session", "left to their sessions")
-	line("outside", r.Outside, "left alone, since it is of no table or is an invalid key", "left alone, since they are of no table or are invalid keys")
+	filtered := ""
+	if r.ComparedWith == withOrigin {
+		filtered = ", or the mirror's filter applies"
+	}
+	line("outside", r.Outside, "left alone, since it is of no table or is an invalid key"+filtered,
+		"left alone, since they are of no table or are invalid keys"+filtered)
 	line("rejected", r.Rejected, "whose newest value is not written, since the fold rejected it",
 		"whose newest values are not written, since the fold rejected them")
 	line("expired", r.Expired, "whose value is not written, since it has expired", "whose values are not written, since they have expired")

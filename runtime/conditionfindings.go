@@ -167,6 +167,15 @@ const (
 		"store with an export of a node without this problem; "
 )
 
+// hintValueSize returns the advice for a node that lacks no row, but may have missed a delete.
+func hintValueSize(owed string) string {
+	if strings.Contains(owed, kv.AuditListing.String()) || !strings.Contains(owed, kv.AuditMarkers.String()) {
+		return ""
+	}
+	return "if the bucket discards old values, set its maximum value size as low as your rows allow, " +
+		"so that a busy key does not cause this again; "
+}
+
 func hintConfirm(dir string) string {
 	return "if all nodes have it, declare one node's rows correct: fold confirm " + dir
 }
@@ -348,9 +357,9 @@ func findAuditPending(s *inspection) {
 	case s.Unconfirmed > 0: // that condition says more
 	case s.RoutineAudit:
 	case s.Store.InMemory && (s.Unproven || s.Owed == kv.AuditListing.String()):
-		s.add(hintEvictedInMemory, "%s", condition.Audit(s.Owed))
+		s.add(hintValueSize(s.Owed)+hintEvictedInMemory, "%s", condition.Audit(s.Owed))
 	case s.Unproven || s.Owed == kv.AuditListing.String():
-		s.add(hintEvicted+hintConfirm(shell.Path(s.Store.Path)), "%s", condition.Audit(s.Owed))
+		s.add(hintValueSize(s.Owed)+hintEvicted+hintConfirm(shell.Path(s.Store.Path)), "%s", condition.Audit(s.Owed))
 	case s.Owed != "":
 		s.add("an audit against the bucket normally clears this within about ten minutes; "+
 			"if the bucket was purged by mistake, export this fold now: the audit may remove the purged rows", "%s", condition.Audit(s.Owed))

@@ -17,6 +17,8 @@ import (
 // The first revision is past the cursor, as it would be if revision 8 had been evicted. Two proofs show the difference.
 // If revision 7 is young, revision 8 can't have aged out. And if the bucket can't have been full since, revision 8
 // wasn't evicted by size. A log that has both limits needs both proofs.
+//
+// The proof for size can hold on one condition: that nobody has purged the log. See [UnlessPurged].
 
 // Unlimited stands for a limit of a kv.Floor that the log does not have.
 const Unlimited = math.MaxInt64
@@ -48,7 +50,13 @@ func (p Policy) Floor() kv.Floor {
 
 // lowest returns what both floors promise.
 func lowest(a, b kv.Floor) kv.Floor {
-	return kv.Floor{Life: min(a.Life, b.Life), Bytes: min(a.Bytes, b.Bytes), Messages: min(a.Messages, b.Messages)}
+	if a == (kv.Floor{}) || b == (kv.Floor{}) {
+		return kv.Floor{}
+	}
+	return kv.Floor{
+		Life: min(a.Life, b.Life), Bytes: min(a.Bytes, b.Bytes), Messages: min(a.Messages, b.Messages),
+		Largest: max(a.Largest, b.Largest),
+	}
 }
 
 // Gap describes the revisions after a cursor, as far as a log no longer has them.
@@ -61,12 +69,27 @@ type Gap struct {
 	Floor kv.Floor
 }
 
-// OnlyOverwritten reports whether the log has evicted nothing after the gap's cursor. For a mirror, that holds only of
-// what it has copied.
-func (g Gap) OnlyOverwritten(log kv.LogInfo) bool {
+// Verdict says whether a gap holds an eviction. A higher one is safer.
+type Verdict uint8
+
+const (
+	// MayBeEvicted means that an eviction can't be ruled out, so the cursor has expired.
+	MayBeEvicted Verdict = iota
+	// UnlessPurged means that the keys which the log has now can't have filled it. But others may have, if they were
+	// purged since. A busy key gives this verdict on an ordinary day, so a node goes on, and only reports it.
+	UnlessPurged
+	// NotEvicted means that the log has evicted nothing after the cursor.
+	NotEvicted
+)
+
+// Judge returns the verdict on the gap. For a mirror, that holds only of what it has copied.
+func (g Gap) Judge(log kv.LogInfo) Verdict {
 	g.Floor = lowest(g.Floor, Of(log.Retention).Floor())
 	now := unixNano(log.ServerTime)
-	return g.Young(now) && g.neverFull(log, g.MayBeCompacted(now))
+	if !g.Young(now) {
+		return MayBeEvicted
+	}
+	return g.judgeSize(log, g.MayBeCompacted(now))
 }
 
 // MayBeCompacted reports whether a delete marker in the gap can be old enough for a routine compaction by the server
@@ -82,28 +105,38 @@ func (g Gap) Young(now int64) bool {
 	return life == Unlimited || protocol.GapHoldsNoEviction(age)
 }
 
-// neverFull reports whether a log can't have evicted by size in a young gap.
+// judgeSize returns the verdict of the size limits on a young gap.
 //
 // The oldest message is evicted first. So after such an eviction the log held only messages from after the cursor, and
-// was less than one message short of full. Each of those is still there, or was overwritten. The log was therefore
-// never full, if it would not be even with the largest message in the place of each overwritten one.
-// A compaction removes keys without a trace, so after one any missing message may have had a key of its own.
-func (g Gap) neverFull(log kv.LogInfo, mayBeCompacted bool) bool {
+// was less than one message short of full. Each of those is still there, or is missing. The log was therefore never
+// full, if it would not be even with the largest message in the place of each missing one.
+//
+// With a history of 1, it held at most one message for each key. But only the keys that it still has can be counted,
+// and a purge or a compaction removes keys without a trace.
+func (g Gap) judgeSize(log kv.LogInfo, mayBeCompacted bool) Verdict {
 	if !hasSizeLimit(g.Floor) {
-		return true
+		return NotEvicted
 	}
 	written := log.Last - min(g.After, log.Last)
 	if log.Messages == 0 || log.Messages > written { // an overwrite leaves a message, and this log has no older one
-		return false
+		return MayBeEvicted
 	}
 
-	overwritten := written - log.Messages
-	heldAtMost := written
-	if !log.Retention.History && !mayBeCompacted { // each overwritten message has left a present one in its place
-		overwritten = min(overwritten, log.Messages)
-		heldAtMost = log.Messages
+	missing := written - log.Messages
+	if g.hasRoom(log, written, missing) {
+		return NotEvicted
 	}
-	return heldAtMost < g.Floor.Messages && fits(log.Bytes, overwritten+1, log.Largest, g.Floor.Bytes)
+
+	countsKeys := !log.Retention.History && !mayBeCompacted
+	if countsKeys && g.hasRoom(log, log.Messages, min(missing, log.Messages)) {
+		return UnlessPurged
+	}
+	return MayBeEvicted
+}
+
+// hasRoom reports whether the log is not full with a number of messages, of which some are missing now.
+func (g Gap) hasRoom(log kv.LogInfo, messages, missing uint64) bool {
+	return messages < g.Floor.Messages && fits(log.Bytes, missing+1, largest(g.Floor, log), g.Floor.Bytes)
 }
 
 // TooFewToFill reports whether the revisions after the cursor can't fill a log, whatever their size. That holds of a
@@ -111,7 +144,15 @@ func (g Gap) neverFull(log kv.LogInfo, mayBeCompacted bool) bool {
 func (g Gap) TooFewToFill(log kv.LogInfo) bool {
 	floor := lowest(g.Floor, Of(log.Retention).Floor())
 	written := log.Last - min(g.After, log.Last) + log.Lag
-	return written < floor.Messages && fits(0, written+1, log.Largest, floor.Bytes)
+	return written < floor.Messages && fits(0, written+1, largest(floor, log), floor.Bytes)
+}
+
+// largest returns the bound on the size of a message in a gap with that floor, or 0 if there is none.
+func largest(floor kv.Floor, log kv.LogInfo) uint64 {
+	if log.Largest == 0 {
+		return 0
+	}
+	return max(log.Largest, floor.Largest)
 }
 
 func hasSizeLimit(f kv.Floor) bool { return f.Bytes != Unlimited || f.Messages != Unlimited }

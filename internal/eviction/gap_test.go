@@ -173,8 +173,91 @@ func TestWatchThatKeptUpIsNotJudgedByTTLs(t *testing.T) {
 		{time.Minute, true, false},
 	} {
 		log := kv.LogInfo{First: 9, Last: 9, Messages: 1, ServerTime: written.Add(c.idle), Retention: byAgeAndTTL}
-		if got := k.OnlyOverwritten(k.Gap(7, written.UnixNano()), c.keptUp, log); got != c.want {
+		if got := k.Judge(k.Gap(7, written.UnixNano()), c.keptUp, log) == NotEvicted; got != c.want {
 			t.Errorf("after %v, with keptUp %t: got %t, want %t", c.idle, c.keptUp, got, c.want)
+		}
+	}
+}
+
+// An operator purges keys and changes the maximum value size. Only the verdict NotEvicted promises anything then.
+func TestNoOperatorHidesAnEvictionBySize(t *testing.T) {
+	verdicts := map[Verdict]int{}
+	for seed := range uint64(300) {
+		random := rand.New(rand.NewPCG(seed, 0))
+		l := sizedLog{floor: kv.Floor{Life: Unlimited, Bytes: 60, Messages: Unlimited}, history: 1}
+		if seed%4 == 0 {
+			l.floor = kv.Floor{Life: Unlimited, Bytes: Unlimited, Messages: 6}
+		}
+
+		var sizes Sizes
+		size := uint64(largestMessage)
+		for range 60 {
+			if random.IntN(10) == 0 {
+				size = 1 + random.Uint64N(largestMessage)
+			}
+			sizes.Note(size, l.last)
+			l.write(random.Uint64N(12), size, false)
+			if random.IntN(5) == 0 {
+				l.messages = l.messages[random.IntN(len(l.messages)):]
+			}
+
+			log := l.info()
+			log.Largest = size
+			for cursor := range log.First - 1 {
+				gap := Gap{After: cursor, WrittenAt: 1, Floor: sizes.After(cursor, l.floor)}
+				verdict := gap.Judge(log)
+				if verdict == NotEvicted && l.evicted > cursor {
+					t.Fatalf("seed %d: no eviction after %d, although %d was evicted: %+v", seed, cursor, l.evicted, log)
+				}
+				verdicts[verdict]++
+			}
+		}
+	}
+	if len(verdicts) != 3 {
+		t.Errorf("the verdicts were %v, want some of each", verdicts)
+	}
+}
+
+func TestTheThreeVerdictsOnSize(t *testing.T) {
+	written := time.Unix(1000, 0)
+	floor := kv.Floor{Life: Unlimited, Bytes: 1010, Messages: Unlimited, Largest: 100}
+
+	for name, c := range map[string]struct {
+		missing, keys uint64
+		away          time.Duration
+		storedLargest uint64
+		want          Verdict
+	}{
+		"room for each missing revision": {9, 1, time.Hour, 100, NotEvicted},
+		"room only for each key":         {10, 1, time.Minute, 100, UnlessPurged},
+		"the same after a long absence":  {10, 1, 16 * time.Minute, 100, MayBeEvicted},
+		"no room for each key":           {10, 10, time.Minute, 100, MayBeEvicted},
+		"the value size was lowered":     {9, 1, time.Minute, 600, MayBeEvicted},
+		"a store without a size":         {9, 1, time.Minute, 0, NotEvicted},
+	} {
+		req := kv.OpenRequest{After: kv.CursorAt(7), Known: kv.LogIdentity{Floor: floor}}
+		req.After.WrittenAt = uint64(written.UnixMilli())
+		req.Known.Floor.Largest = c.storedLargest
+		log := kv.LogInfo{
+			First: 8 + c.missing, Last: 7 + c.missing + c.keys, Messages: c.keys, Bytes: 10, Largest: 100,
+			ServerTime: written.Add(c.away), Retention: withFloor(floor),
+		}
+
+		if got := JudgeResume(req, log); got != c.want {
+			t.Errorf("%s: got verdict %d, want %d", name, got, c.want)
+		}
+	}
+}
+
+func TestEarlierSizeHoldsUntilTheCursorHasPassedIt(t *testing.T) {
+	var sizes Sizes
+	sizes.Note(100, 5)
+	sizes.Note(10, 8)
+	sizes.Note(10, 20)
+
+	for revision, want := range map[uint64]uint64{7: 100, 8: 10} {
+		if got := sizes.After(revision, kv.Floor{Bytes: 1000}).Largest; got != want {
+			t.Errorf("after revision %d: got a size of %d, want %d", revision, got, want)
 		}
 	}
 }

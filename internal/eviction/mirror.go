@@ -23,19 +23,19 @@ func (g Gap) MirrorMayHide(mirror kv.LogInfo) bool {
 	return !mirror.Connected || (!hadNoOutage && !g.TooFewToFill(mirror))
 }
 
-// OriginKept reports whether a mirror's origin has evicted nothing of the gap by size. It ignores the gap's age, for
-// which the mirror's own state is enough.
-func (g Gap) OriginKept(origin kv.LogInfo) bool {
+// JudgeOrigin returns the verdict of a mirror's origin on an eviction by size. It ignores the gap's age, for which the
+// mirror's own state is enough.
+func (g Gap) JudgeOrigin(origin kv.LogInfo) Verdict {
 	if !Of(origin.Retention).BySize() || protocol.ResumeWindowOK(g.After, origin.First) {
-		return true
+		return NotEvicted
 	}
 
 	g.Floor.Life = Unlimited
 	origin.Retention.Floor.Life = Unlimited
-	return g.OnlyOverwritten(origin)
+	return g.Judge(origin)
 }
 
-// MirrorSuggestsKept stands in for OriginKept if the origin can't be read, or has keys that the mirror leaves out.
+// MirrorSuggestsKept stands in for JudgeOrigin if the origin can't be read, or has keys that the mirror leaves out.
 // The best sign then is that the mirror still has a message from before the gap.
 func (g Gap) MirrorSuggestsKept(mirror kv.LogInfo) bool {
 	return protocol.ResumeWindowOK(g.After, mirror.First)

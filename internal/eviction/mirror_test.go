@@ -61,8 +61,8 @@ func TestWhatAMirrorsOriginHasKept(t *testing.T) {
 		log.Retention.Floor.Life = time.Second
 		log.First, log.Last, log.Messages = c.first, c.last, c.messages
 
-		if got := gap.OriginKept(log); got != c.want {
-			t.Errorf("%s: OriginKept returns %t, want %t", name, got, c.want)
+		if got := gap.JudgeOrigin(log) != MayBeEvicted; got != c.want {
+			t.Errorf("%s: the origin excuses the gap: %t, want %t", name, got, c.want)
 		}
 		if got := gap.MirrorSuggestsKept(log); got != c.suggested {
 			t.Errorf("%s: MirrorSuggestsKept returns %t, want %t", name, got, c.suggested)

@@ -9,12 +9,18 @@ import (
 
 // CanResume reports whether a watch that is opened with req skips only overwritten values at the start of the log.
 // It does not compare the log's identity, and does not see behind a message that pins the first revision.
-func CanResume(req kv.OpenRequest, log kv.LogInfo) bool {
+func CanResume(req kv.OpenRequest, log kv.LogInfo) bool { return JudgeResume(req, log) != MayBeEvicted }
+
+// JudgeResume returns the verdict behind CanResume.
+func JudgeResume(req kv.OpenRequest, log kv.LogInfo) Verdict {
 	reopen := protocol.Reopen{
 		Cursor: req.After.Revision(), First: log.First,
 		Evicts: Of(log.Retention).Evicts(), Lost: req.Lost.Nanoseconds(),
 	}
-	return protocol.ReopenIsWhole(reopen) || gapAfter(req).OnlyOverwritten(log)
+	if protocol.ReopenIsWhole(reopen) {
+		return NotEvicted
+	}
+	return gapAfter(req).Judge(log)
 }
 
 func gapAfter(req kv.OpenRequest) Gap {
@@ -44,16 +50,16 @@ func Lowered(id kv.LogIdentity, r kv.Retention) kv.LogIdentity {
 
 // ArtifactResumes is CanResume for the watch after an artifact with this cursor and identity.
 func ArtifactResumes(cursor kv.Cursor, known kv.LogIdentity, log kv.LogInfo) bool {
-	return CanResume(afterArtifact(cursor, known, log.Retention), log)
+	return CanResume(AfterArtifact(kv.OpenRequest{After: cursor, Known: known}, log.Retention), log)
 }
 
-// afterArtifact returns the request for that watch. A manifest has no floor, so the log's present one counts until a
-// restore has read that of the artifact's store.
-func afterArtifact(cursor kv.Cursor, known kv.LogIdentity, r kv.Retention) kv.OpenRequest {
-	if known.Floor == (kv.Floor{}) {
-		known.Floor = r.Floor
+// AfterArtifact completes the request for the watch after an artifact. A manifest has no floor, so the log's present
+// one counts until a restore has read that of the artifact's store.
+func AfterArtifact(req kv.OpenRequest, r kv.Retention) kv.OpenRequest {
+	if req.Known.Floor == (kv.Floor{}) {
+		req.Known.Floor = r.Floor
 	}
-	return kv.OpenRequest{After: cursor, Known: known}
+	return req
 }
 
 // BoundsAfter returns the bounds against which an artifact with this cursor and identity is checked. If a watch can
@@ -71,7 +77,7 @@ func BoundsAfter(cursor kv.Cursor, known kv.LogIdentity, log kv.LogInfo) protoco
 // YoungUntil returns the server time up to which ArtifactResumes takes a gap for overwritten values. Call it only
 // while that returns true. ok is false if time does not matter.
 func YoungUntil(cursor kv.Cursor, known kv.LogIdentity, r kv.Retention) (_ time.Time, ok bool) {
-	g := gapAfter(afterArtifact(cursor, known, r))
+	g := gapAfter(AfterArtifact(kv.OpenRequest{After: cursor, Known: known}, r))
 	life := min(g.Floor.Life, Of(r).Floor().Life)
 	if life == Unlimited {
 		return time.Time{}, false
@@ -87,6 +93,19 @@ func FirstForConsumer(cursor, first, delivered uint64) uint64 {
 		return first
 	}
 	return max(first, delivered+1)
+}
+
+// AgedOutBehindPin returns the first revision of a gap that may have aged out behind a permanent message, or 0. Such a
+// message, as a fence record is, keeps the log's first revision from advancing. firstWritten is the time of that
+// revision, and lifetime looks one up.
+func AgedOutBehindPin(g Gap, log kv.LogInfo, firstWritten int64, lifetime func(uint64) protocol.Lifetime) uint64 {
+	if !Of(log.Retention).ByAge() || !log.Markers.MessageTTL {
+		return 0
+	}
+	return protocol.PinnedGap(protocol.Pinned{
+		Cursor: g.After, First: log.First, Last: log.Last, MaxAge: log.Retention.MaxAge.Nanoseconds(),
+		WrittenAt: max(g.WrittenAt, firstWritten), Now: unixNano(log.ServerTime),
+	}, lifetime)
 }
 
 // WrittenAt returns a server time before which nothing after the cursor was written: the later of the watermark and

@@ -48,3 +48,34 @@ func TestCanResumePastOverwrittenValues(t *testing.T) {
 		}
 	}
 }
+
+// Raising a limit does not bring back what the lower one has evicted.
+func TestLoweredKeepsTheStrictestLimits(t *testing.T) {
+	strict := kv.Floor{Life: time.Minute, Bytes: 100, Messages: 10, Largest: 50}
+	loose := kv.Floor{Life: time.Hour, Bytes: 1000, Messages: Unlimited, Largest: 5}
+	byAge := func(d time.Duration) kv.Retention {
+		return kv.Retention{EvictsCurrentValues: true, MaxAge: d, AgeLimit: d}
+	}
+
+	for name, c := range map[string]struct {
+		opened, later kv.Retention
+		floor         kv.Floor
+		ageLimit      time.Duration
+	}{
+		"raised":            {withFloor(strict), withFloor(loose), strict, 0},
+		"lowered":           {withFloor(loose), withFloor(strict), strict, 0},
+		"removed":           {withFloor(strict), kv.Retention{}, kv.Floor{}, 0},
+		"a raised max age":  {byAge(time.Minute), byAge(time.Hour), kv.Floor{}, time.Minute},
+		"a lowered max age": {byAge(time.Hour), byAge(time.Minute), kv.Floor{}, time.Minute},
+		"a new size limit": {
+			byAge(time.Minute), withFloor(loose),
+			kv.Floor{Life: time.Minute, Bytes: 1000, Messages: Unlimited, Largest: 5}, 0,
+		},
+	} {
+		got := Lowered(Noted(kv.LogIdentity{}, c.opened), c.later)
+		if got.Floor != c.floor || time.Duration(got.AgeLimit) != c.ageLimit {
+			t.Errorf("%s: got %+v and a max age of %v, want %+v and %v",
+				name, got.Floor, time.Duration(got.AgeLimit), c.floor, c.ageLimit)
+		}
+	}
+}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
 )
 
 // keptUpLife is the life that counts for a watch which has kept up, unless the max age is lower. Such a watch has an
@@ -18,6 +19,7 @@ type Risk struct {
 	possible bool
 	floor    kv.Floor
 	maxAge   time.Duration // Unlimited for none
+	sizes    Sizes
 }
 
 // Reset starts over with the reading at which a watch opens.
@@ -38,6 +40,13 @@ func (k *Risk) Note(r kv.Retention) {
 	k.possible = k.possible || Of(r).Evicts()
 	k.floor = lowest(k.floor, Of(r).Floor())
 	k.maxAge = min(k.maxAge, maxAgeOf(r))
+}
+
+// NoteLargest adds the bound on the size of a message, from a reading with that last revision. See Sizes.Note.
+func (k *Risk) NoteLargest(size, last uint64) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.sizes.Note(size, last)
 }
 
 // NoteTTL adds that a message has a TTL.
@@ -73,7 +82,9 @@ func (k *Risk) Floor() kv.Floor {
 
 // Gap returns the gap after a revision of the watch. writtenAt is as in Gap.
 func (k *Risk) Gap(after uint64, writtenAt int64) Gap {
-	return Gap{After: after, WrittenAt: writtenAt, Floor: k.Floor()}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return Gap{After: after, WrittenAt: writtenAt, Floor: k.sizes.After(after, k.floor)}
 }
 
 // TooYoung reports whether time alone shows that nothing was evicted which was written after writtenAt. Both are
@@ -83,14 +94,20 @@ func (k *Risk) TooYoung(writtenAt, now int64) bool {
 	return !hasSizeLimit(g.Floor) && g.Young(now)
 }
 
-// OnlyOverwritten is Gap.OnlyOverwritten for the open watch. keptUp is true if that has had no lag and no interruption
-// since the cursor.
-func (k *Risk) OnlyOverwritten(g Gap, keptUp bool, log kv.LogInfo) bool {
+// Judge is Gap.Judge for the open watch. keptUp is true if that has had no lag and no interruption since the cursor.
+func (k *Risk) Judge(g Gap, keptUp bool, log kv.LogInfo) Verdict {
+	if !protocol.LiveGapIsExpiry(k.Possible(), g.After, log.First) {
+		return NotEvicted
+	}
+
 	g.Floor = lowest(g.Floor, Of(log.Retention).Floor())
 	if keptUp && g.Floor.Life > 0 {
 		g.Floor.Life = max(g.Floor.Life, min(k.MaxAge(), maxAgeOf(log.Retention), keptUpLife))
 	}
 
 	now := unixNano(log.ServerTime)
-	return g.Young(now) && g.neverFull(log, !keptUp && g.MayBeCompacted(now))
+	if !g.Young(now) {
+		return MayBeEvicted
+	}
+	return g.judgeSize(log, !keptUp && g.MayBeCompacted(now))
 }

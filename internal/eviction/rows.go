@@ -1,6 +1,10 @@
 package eviction
 
-import "time"
+import (
+	"time"
+
+	"github.com/typedfold/fold/runtime/protocol"
+)
 
 // ttlSkew allows for the clocks of a log's servers, of which one removes a value and another reports the time.
 const ttlSkew = time.Second
@@ -17,4 +21,13 @@ func (p Policy) EndedByTTL(ttl, age time.Duration) bool {
 func (p Policy) Outran(applied uint64, behind time.Duration) bool {
 	// A message that never expires, such as a fence record, keeps First from advancing.
 	return p.r.First > applied+1 || (p.ByAge() && behind > p.r.MaxAge/2)
+}
+
+// TooYoungToAgeOut reports whether a log that evicts only by age must still have a value. lowestAge is the lowest max
+// age that it was seen to have. writtenAt and now are server times in Unix nanoseconds, or 0 if unknown.
+func (p Policy) TooYoungToAgeOut(lowestAge time.Duration, writtenAt, now int64) bool {
+	limit := p.AgeLimit()
+	return now != 0 && protocol.GapHoldsNoEviction(protocol.GapAge{
+		AgeOnly: limit > 0, MaxAge: limit.Nanoseconds(), Noted: lowestAge.Nanoseconds(), WrittenAt: writtenAt, Now: now,
+	})
 }

@@ -28,12 +28,20 @@ func LimitReached(log kv.LogInfo) bool {
 	if !p.BySize() || log.First <= 1 { // a full log removes its first message first
 		return false
 	}
-	if !log.Mirror && (Gap{Floor: floor}).neverFull(log, false) {
+	if !log.Mirror && (Gap{Floor: floor}).judgeSize(log, false) != MayBeEvicted {
 		return false
 	}
 	byBytes := log.Bytes >= floor.Bytes/shrinkFactor
 	byMessages := log.Last > floor.Messages && log.Messages >= floor.Messages/shrinkFactor
 	return byBytes || byMessages
+}
+
+// TooYoungToEvict reports whether a log evicts only by age, and is younger than half of its max age. It may still have
+// evicted under an earlier, lower max age, which only the nodes that ran then can know.
+func TooYoungToEvict(log kv.LogInfo) bool {
+	isAgeKnown := !log.Began.IsZero() && !log.ServerTime.IsZero() && !log.Sourced
+	limit := Of(log.Retention).AgeLimit()
+	return isAgeKnown && limit > 0 && log.ServerTime.Sub(log.Began) < limit/2
 }
 
 // HotKeys returns about how many keys can be overwritten in an otherwise empty log, before a gap looks like an eviction

@@ -66,6 +66,8 @@ type RetentionRead struct {
 	Head         uint64
 	// Whole is true if the log has never evicted anything, so that every re-list was complete.
 	Whole bool
+	// Young is true if the fold is the log's first, and the log was too young to have evicted when the re-list ended.
+	Young bool
 	// Audit asks for an audit although none is pending, or none could clear it.
 	Audit bool
 }

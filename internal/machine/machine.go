@@ -192,7 +192,8 @@ func (m *M) Step(in Input, out []Effect) []Effect {
 	case RetentionRead:
 		m.retention(in.Evicted)
 		m.needAudit(in.AuditReasons, in.Head)
-		m.listed(in.Whole)
+		neverEvicted := in.Whole && !m.seen.SeenEvicting
+		m.listed(neverEvicted || in.Young)
 		m.audit.asked = m.audit.asked || in.Audit
 	case Injected:
 		m.injected(in.Batch)

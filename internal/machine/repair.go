@@ -111,7 +111,7 @@ func laterGapOf(pending kv.PendingAudit, cursor kv.Cursor) uint64 {
 
 // listed clears AuditListing once a re-list has finished without any eviction.
 func (m *M) listed(whole bool) {
-	if !whole || m.seen.SeenEvicting || m.phase != PhaseWatching || !m.watch.caughtUp {
+	if !whole || m.phase != PhaseWatching || !m.watch.caughtUp {
 		return
 	}
 	if m.pendingAudit.Why &^= kv.AuditListing; m.pendingAudit.Why == 0 {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
@@ -150,12 +151,13 @@ func (l *listing) plausible(listed uint64, r *Report) error {
 // truth returns whether the listing is authoritative. A listed age-out marker counts as an eviction, since one from
 // inside the log leaves no other trace.
 func (l *listing) truth(c *kv.Cursor, r *Report) protocol.Truth {
-	k := l.after.Retention.Protocol()
-	if protocol.HasEvicted(k) || l.agedOut {
+	policy := eviction.Of(l.after.Retention)
+	if policy.HasEvicted() || l.agedOut {
 		c.SeenEvicting, r.Evicted = true, true
 	}
-	truth := protocol.ListingTruth(k, c.SeenEvicting)
-	r.decide("listing_truth", truth.String(), "evicts", k.Evicts, "known", k.Known, "first", k.First, "seen_evicting", c.SeenEvicting,
+	truth := policy.Remembering(*c).ListingTruth()
+	r.decide("listing_truth", truth.String(), "evicts", policy.Evicts(), "known", !l.after.Retention.Unknown,
+		"first", l.after.Retention.First, "seen_evicting", c.SeenEvicting,
 		"listed_aged_out", l.agedOut, "when", "after the listing")
 	return truth
 }

@@ -22,6 +22,26 @@ type peerSource interface {
 	AskPeers(ctx context.Context, cursor kv.Cursor) error
 }
 
+// fleetSource is a peerSource that can tell which peers run.
+type fleetSource interface {
+	// FoundNoPeer reports whether the last call of AskPeers has ended because no peer replied.
+	FoundNoPeer() bool
+	// HasHealthyPeer reports whether a peer runs whose pending audit, if it has one, is only a precaution.
+	HasHealthyPeer(ctx context.Context, log int64) (bool, error)
+}
+
+// isFirstNode returns Outcome.FirstNode. cause is the error of the restore.
+func (p *Repairer) isFirstNode(q Request, cause error) bool {
+	source, seesPeers := p.o.Source.(fleetSource)
+	refused, ok := errors.AsType[*RestoreRefusedError](cause)
+	if !seesPeers || !ok || !source.FoundNoPeer() {
+		return false
+	}
+
+	hasData, err := p.hasData()
+	return err == nil && protocol.FirstNodeStarts(p.o.Mode, hasData, q.Cursor.Revision(), len(refused.Candidates))
+}
+
 // candidates returns the artifacts to restore from, after asking for one if the source has peers.
 func (p *Repairer) candidates(ctx context.Context, q Request) ([]Manifest, error) {
 	if s, ok := p.o.Source.(peerSource); ok {

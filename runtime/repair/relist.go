@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math"
 
+	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -75,13 +76,13 @@ func (p *Repairer) adopt(ctx context.Context, q Request, info kv.LogInfo, r *Rep
 	if err != nil {
 		return Outcome{}, err
 	}
-	retention := after.Retention.Protocol()
+	policy := eviction.Of(after.Retention)
 	out := Outcome{Known: kv.LogIdentity{CreatedUnixNano: created(after)}, Relist: true, Listed: info.Last, Adopted: true}
-	r.Evicted = r.Evicted || protocol.HasEvicted(retention) || agedOut
+	r.Evicted = r.Evicted || policy.HasEvicted() || agedOut
 	out.Cursor.SeenEvicting = q.Cursor.SeenEvicting || r.Evicted
-	truth := protocol.ListingTruth(retention, agedOut)
-	r.decide("listing_truth", truth.String(), "evicts", retention.Evicts, "known", retention.Known, "first", retention.First,
-		"listed_aged_out", agedOut, "when", "of the new log")
+	truth := policy.Remembering(kv.Cursor{SeenEvicting: agedOut}).ListingTruth()
+	r.decide("listing_truth", truth.String(), "evicts", policy.Evicts(), "known", !after.Retention.Unknown,
+		"first", after.Retention.First, "listed_aged_out", agedOut, "when", "of the new log")
 	if protocol.TruthFor(q.Tables.Mirror, truth) != protocol.TruthYes {
 		out.Owed = out.Owed.Add(kv.AuditListing, after.Last)
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
@@ -55,9 +56,10 @@ func (x *settleRun) allowed(m Manifest) bool {
 	at := protocol.Position{Log: m.Log.CreatedUnixNano, Revision: m.Cursor.Revision()}
 	log := protocol.LogBounds{Log: x.q.Known.CreatedUnixNano, First: x.info.First, Last: x.info.Last}
 	since := x.audit.DeletesSince()
-	ok := m.Err == nil && m.HasScope && m.Scope.Covers(x.p.scope) && protocol.SettleAllowed(at, x.audit.Owed.At, since, log)
+	missed := layout.SettledFrom(x.audit.Owed, x.audit.PurgeSeen)
+	ok := m.Err == nil && m.HasScope && m.Scope.Covers(x.p.scope) && protocol.SettleAllowed(at, missed, since, log)
 	x.r.decide("settle_allowed", fmt.Sprint(ok), "artifact", m.ID, "artifact_log", at.Log, "artifact_revision", at.Revision,
-		"artifact_scope", m.Scope.String(), "missed", x.audit.Owed.At, "deletes_since", since, "log", log.Log, "last", log.Last)
+		"artifact_scope", m.Scope.String(), "missed", missed, "deletes_since", since, "log", log.Log, "last", log.Last)
 	return ok
 }
 
@@ -66,6 +68,9 @@ func (x *settleRun) useful(ctx context.Context, m Manifest) (useful bool, err er
 	fewer := m.Owed.Why == 0 || missedUpTo(m.Owed) == 0 && missedUpTo(x.audit.Owed) != 0
 	if allowed := x.allowed(m); !allowed || fewer {
 		return allowed, nil
+	}
+	if healthy, err := x.mayBeOfHealthyPeer(ctx, m); healthy || err != nil {
+		return healthy, err
 	}
 	local, err := x.p.fold.Snapshot()
 	if err != nil {
@@ -80,8 +85,27 @@ func (x *settleRun) useful(ctx context.Context, m Manifest) (useful bool, err er
 	return useful, err
 }
 
+// mayBeOfHealthyPeer reports whether an artifact may end AuditRequest.PurgeSeen. Only its store shows whether its
+// exporter has the same problem. If all nodes have, they must not download each other's artifacts to find that out.
+func (x *settleRun) mayBeOfHealthyPeer(ctx context.Context, m Manifest) (bool, error) {
+	source, seesPeers := x.p.o.Source.(fleetSource)
+	coversGap := x.audit.PurgeSeen != 0 && m.Cursor.Revision() >= x.audit.PurgeSeen
+	if !seesPeers || !coversGap || missedUpTo(m.Owed) != 0 {
+		return false, nil
+	}
+	return source.HasHealthyPeer(ctx, x.q.Known.CreatedUnixNano)
+}
+
 // merge applies what the artifact has and the fold missed.
 func (x *settleRun) merge(ctx context.Context, fetched Manifest, remote store.Snapshot) error {
+	exporter, err := layout.ReadFacts(remote, remote.Cursor())
+	if err != nil {
+		return artifactError(err)
+	}
+	if exporter.PurgeSeen != 0 && x.audit.PurgeSeen != 0 && missedUpTo(x.audit.Owed) == 0 {
+		return &unusableError{why: "comes from a fold that may have missed a delete too"}
+	}
+
 	// The log need not hold anything after the artifact, but must not have lost its end.
 	if err := x.resumes(ctx, fetched); err != nil && !expired(err) {
 		return err
@@ -125,6 +149,7 @@ func (x *settleRun) merge(ctx context.Context, fetched Manifest, remote store.Sn
 	}
 	if missedUpTo(doubt) == 0 && x.allowed(fetched) { // the fold may have forgotten deletes meanwhile
 		x.out.Settled, x.out.Inherited = fetched.Cursor.Revision(), doubt.Why
+		x.out.PurgeSeen = exporter.PurgeSeen
 	}
 	return nil
 }

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -46,7 +47,7 @@ func (e *ListingNotTruthError) Hint() string { return "restore from an artifact 
 //
 // Unlike a Repairer, it keeps all of held in memory.
 func StaleKeys(held, live iter.Seq[string], r kv.Retention, c kv.Cursor) ([]string, error) {
-	if truth := protocol.ListingTruth(r.Protocol(), c.SeenEvicting); truth != protocol.TruthYes {
+	if truth := eviction.Of(r).Remembering(c).ListingTruth(); truth != protocol.TruthYes {
 		return nil, &ListingNotTruthError{Truth: truth, Retention: r, SeenEvicting: c.SeenEvicting}
 	}
 	stale := map[string]struct{}{}

@@ -11,6 +11,7 @@ import (
 	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/nats/pace"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/sys/jitter"
 	"github.com/typedfold/fold/runtime/kv"
@@ -144,6 +145,7 @@ func (f *Follower) startAudit(e machine.Audit) {
 	q := repair.AuditRequest{
 		Cursor: e.Committed, Known: f.log.getIdentity(), Owed: e.PendingAudit, WaitApplied: fold.waitApplied,
 		Fits: f.cfg.Fits, Tables: f.cfg.Tables, MarkUpTo: e.MarkUpTo, DeletesSince: f.deletes.since.Load,
+		PurgeSeen: f.log.purgeSeen.get(),
 	}
 	f.wg.Go(func() {
 		defer cancel()
@@ -164,7 +166,7 @@ func (f *Follower) startAudit(e machine.Audit) {
 		if report.Artifact != "" || out.SettleErr != nil {
 			worked = 0 // a download can take hours, and the next audit is unlikely to need one
 		}
-		f.post(auditEnded{in, report, worked})
+		f.post(auditEnded{in, report, worked, out.PurgeSeen})
 	})
 }
 
@@ -178,7 +180,8 @@ func (f *Follower) endAudit() {
 	}
 }
 
-func (f *Follower) audited(in machine.Audited, report *repair.Report) machine.Input {
+func (f *Follower) audited(ev auditEnded) machine.Input {
+	in, report := ev.in, ev.report
 	a := &f.audits
 	if in.Err == nil && !in.Unproven && f.missedEviction(f.repairs.startedAt) {
 		in.Err = errEvictedSince
@@ -190,6 +193,8 @@ func (f *Follower) audited(in machine.Audited, report *repair.Report) machine.In
 	succeeded := in.Err == nil && a.stop != nil
 	if succeeded && in.Settled != 0 {
 		a.loadDoubt = 0
+		f.takePurgeSeen(in.Settled, ev.purgeSeen)
+		f.commitRecords() // the pending audit may be the same
 	}
 	if !succeeded {
 		a.urgent = a.urgent || a.wasUrgent
@@ -241,9 +246,10 @@ func (f *Follower) tryArtifacts(tried string) string {
 	}
 
 	all, err := f.cfg.Repair.Source.Candidates(f.ctx)
+	missed := layout.SettledFrom(s.PendingAudit, f.log.purgeSeen.get())
 	var offer string
 	for _, m := range all {
-		if m.Cursor.Revision() >= s.PendingAudit.At {
+		if m.Cursor.Revision() >= missed {
 			offer += fmt.Sprintln(m.ID, m.Created.UnixNano(), s.PendingAudit.Why)
 		}
 	}
@@ -283,7 +289,7 @@ func (f *Follower) routineUntil(s *Status) time.Time {
 	if why == 0 {
 		if !s.pendingSince.IsZero() {
 			s.pendingSince = time.Time{}
-			f.log.purgeSeen.Store(false)
+			f.log.purgeSeen.audited(s.Cursor.Revision())
 		}
 		return time.Time{}
 	}
@@ -295,16 +301,17 @@ func (f *Follower) routineUntil(s *Status) time.Time {
 		return time.Time{}
 	}
 
+	purgeSeen := f.log.purgeSeen.get() != 0
 	needsArtifact := why&kv.AuditListing != 0 || s.Unproven
 	if needsArtifact && f.unaffectedByTTLs() {
 		return s.pendingSince.Add(neverOverdue)
 	}
 	// On a bounded log no audit clears even the gaps of an ordinary restart.
-	isOrdinary := why&kv.AuditListing == 0 && !f.log.purgeSeen.Load()
+	isOrdinary := why&kv.AuditListing == 0 && !purgeSeen
 	if needsArtifact && isOrdinary && f.followsBounded(f.log.latest.Load()) {
 		return s.pendingSince.Add(neverOverdue)
 	}
-	if needsArtifact || f.log.purgeSeen.Load() {
+	if needsArtifact || purgeSeen {
 		return time.Time{}
 	}
 	since := s.pendingSince

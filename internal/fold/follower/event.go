@@ -42,6 +42,7 @@ type misses struct {
 func (m misses) addTo(doubts *machine.Raised, f *Follower, head uint64) {
 	if m.lost {
 		doubts.UnmarkedTo = head
+		f.log.firstNode.Store(false)
 	}
 	doubts.Gap = f.lateGap(m.late, f.draft.Settled)
 }
@@ -60,7 +61,11 @@ type watchOpened struct {
 
 func (e watchOpened) handle(f *Follower) machine.Input {
 	e.misses.hurryAudit(f)
+	known := f.log.getIdentity()
 	f.opened(e.watch)
+	if f.log.limitsDiffer(known) && !e.watch.after.IsNone() {
+		f.commitRecords()
+	}
 	e.in.Evicts = e.watch.reading.policy().Evicts()
 	e.misses.addTo(&e.in.Doubts, f, e.in.Head)
 	return e.in
@@ -188,11 +193,22 @@ type auditEnded struct {
 	in     machine.Audited
 	report *repair.Report
 	worked time.Duration
+	// purgeSeen is repair.AuditOutcome.PurgeSeen.
+	purgeSeen uint64
 }
 
 func (e auditEnded) handle(f *Follower) machine.Input {
 	f.audits.worked = e.worked
-	return f.audited(e.in, e.report)
+	return f.audited(e)
+}
+
+// limitsChanged reports new limits of the log. They are stored at once, since the next start must judge its gap by them
+// even if no update comes before it.
+type limitsChanged struct{}
+
+func (limitsChanged) handle(f *Follower) machine.Input {
+	f.commitRecords()
+	return nil
 }
 
 // firstSweepEnded reports that the rows which expired before a watch opened are gone.

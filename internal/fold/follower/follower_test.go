@@ -73,11 +73,12 @@ func TestCanceledAuditChangesNothing(t *testing.T) {
 func TestEvictionFailsRunningAudit(t *testing.T) {
 	f := notRunning(kv.Cursor{Version: kv.Revision(5), SeenEvicting: true})
 	f.repairs.startedAt = kv.CursorAt(5)
-	if in, ok := f.audited(machine.Audited{Before: 5}, nil).(machine.Audited); !ok || !errors.Is(in.Err, errEvictedSince) {
+	ended := auditEnded{in: machine.Audited{Before: 5}}
+	if in, ok := f.audited(ended).(machine.Audited); !ok || !errors.Is(in.Err, errEvictedSince) {
 		t.Errorf("unaware: %+v", in)
 	}
 	f.repairs.startedAt.SeenEvicting = true
-	if in, ok := f.audited(machine.Audited{Before: 5}, nil).(machine.Audited); !ok || in.Err != nil {
+	if in, ok := f.audited(ended).(machine.Audited); !ok || in.Err != nil {
 		t.Errorf("aware: %+v", in)
 	}
 }
@@ -213,7 +214,7 @@ func TestWhatEndsARoutineAudit(t *testing.T) {
 		"evicted values": func(f *Follower) { f.draft.PendingAudit.Why |= kv.AuditListing },
 		"unproven":       func(f *Follower) { f.draft.Unproven = true },
 		"audits are off": func(f *Follower) { f.cfg.Repair.AuditEvery = -1 },
-		"a purge":        func(f *Follower) { f.log.purgeSeen.Store(true) },
+		"a purge":        func(f *Follower) { f.log.purgeSeen.raise(5) },
 		"audits fail":    func(f *Follower) { f.audits.failures = 2 },
 		"overdue":        func(f *Follower) { f.draft.pendingSince = time.Now().Add(-2 * auditOverdue) },
 	} {

@@ -22,8 +22,10 @@ const (
 type logState struct {
 	// keysAtOpen is the log's key count when the last watch opened, until the purge detector takes it.
 	keysAtOpen atomic.Uint64
-	// purgeSeen is true from a sign of a purge, or a gap long enough for a compaction, until no audit is pending.
-	purgeSeen atomic.Bool
+	// purgeSeen is raised by a sign of a purge, and by a gap in which a purge or a compaction may have hidden a delete.
+	purgeSeen purgeSeen
+	// firstNode is true if the fold began without rows, peers or artifacts, and has noticed no loss since.
+	firstNode atomic.Bool
 
 	// silentSince is the time of the first of the readings in a row that show a mirror without its origin, or nil.
 	silentSince atomic.Pointer[time.Time]
@@ -34,6 +36,7 @@ type logState struct {
 
 	mu       sync.Mutex
 	identity kv.LogIdentity // its slice is replaced, never written to
+	sizes    eviction.Sizes
 	flushes  int
 }
 
@@ -56,6 +59,8 @@ func (l *logState) setIdentity(i kv.LogIdentity) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.identity = i
+	l.sizes = eviction.Sizes{}
+	l.sizes.Note(i.Floor.Largest, 0)
 }
 
 // markerRules returns the log's rules for delete markers. Until they are read it assumes that any marker can vanish.
@@ -79,6 +84,13 @@ func (l *logState) opened(r *reading) {
 		l.identity.CreatedUnixNano = i.Created.UnixNano()
 	}
 	l.identity = eviction.Noted(l.identity, i.Retention)
+	l.noteLargestLocked(r)
+}
+
+// noteLargestLocked gives the identity the bound on the size of the messages after the fold's cursor.
+func (l *logState) noteLargestLocked(r *reading) {
+	l.sizes.Note(r.info.Retention.Floor.Largest, r.info.Last)
+	l.identity.Floor = l.sizes.After(r.asked, l.identity.Floor)
 }
 
 // read records polled settings. Only the next watch may raise a limit: the lower one may have evicted messages
@@ -93,8 +105,16 @@ func (l *logState) read(r *reading) bool {
 		return false
 	}
 	l.identity = eviction.Lowered(l.identity, i.Retention)
+	l.noteLargestLocked(r)
 	l.setLatest(r)
 	return true
+}
+
+// limitsDiffer reports whether the identity has other limits than an earlier one that had some.
+func (l *logState) limitsDiffer(earlier kv.LogIdentity) bool {
+	hadLimits := earlier.AgeLimit != 0 || earlier.Floor != kv.Floor{}
+	now := l.getIdentity()
+	return hadLimits && (now.AgeLimit != earlier.AgeLimit || now.Floor != earlier.Floor)
 }
 
 // appendOps samples the batches and appends the identity record. A retry adds no second sample.

@@ -10,6 +10,7 @@ import (
 	"github.com/typedfold/fold/internal/fold/trim"
 	"github.com/typedfold/fold/internal/machine"
 	"github.com/typedfold/fold/internal/nats/pace"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/sys/jitter"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -190,7 +191,7 @@ func (d *purgeDetector) act(v protocol.PurgeVerdict, removed uint64, info kv.Log
 	d.removed, d.quiet = removed, info
 	d.f.audits.now.Store(routine)
 	if !routine {
-		d.f.log.purgeSeen.Store(true)
+		d.f.log.purgeSeen.raise(layout.AnyRevision)
 	}
 	in := machine.RetentionRead{AuditReasons: kv.AuditMarkers, Head: info.Last}
 	if routine && !keeps { // for the mirrored and owned rows; it is no reason to doubt the kept ones
@@ -256,10 +257,10 @@ func (d *purgeDetector) noteAgeLimit(limit int64) {
 }
 
 func (d *purgeDetector) tooYoungToAgeOut(r store.Record, info kv.LogInfo) bool {
-	limit := eviction.Of(info.Retention).AgeLimit().Nanoseconds()
-	return !info.ServerTime.IsZero() && protocol.GapHoldsNoEviction(protocol.GapAge{
-		AgeOnly: limit > 0, MaxAge: limit, Noted: d.ageLimit, WrittenAt: r.UnixNano, Now: info.ServerTime.UnixNano(),
-	})
+	if info.ServerTime.IsZero() {
+		return false
+	}
+	return eviction.Of(info.Retention).TooYoungToAgeOut(time.Duration(d.ageLimit), r.UnixNano, info.ServerTime.UnixNano())
 }
 
 // oldestRow returns the lowest revision in a sample of the rows for which counts is true, or 0. Rows outside the scope are

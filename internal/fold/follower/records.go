@@ -21,14 +21,12 @@ const (
 	metaLoadDoubt = layout.MetaLoadDoubt
 	// metaLargeKeys holds the record of the bucket's LargeKeys, since a resumed watch does not see those rows again.
 	metaLargeKeys = "large-keys"
-	// metaPurgeSeen is "1" while logState.purgeSeen is true of a log that has evicted. Only alerts depend on it.
-	metaPurgeSeen = "purge-seen"
 )
 
 // recordNames are the store's meta records that follow from the follower's state.
 var recordNames = [...]string{
 	store.MetaMirror, metaMirrored, layout.MetaLoading, store.MetaUnmarked, layout.MetaSettled, metaAging, metaCaughtUp,
-	metaLoadDoubt, metaLargeKeys, layout.MetaFloor, metaPurgeSeen,
+	metaLoadDoubt, metaLargeKeys, layout.MetaFloor, layout.MetaPurgeSeen,
 }
 
 // records holds their values in that order. "" is none.
@@ -72,7 +70,7 @@ func (f *Follower) load() (err error) {
 	if to, err := strconv.ParseUint(stored[metaLoadDoubt], 10, 64); err == nil {
 		f.audits.loadDoubt = to
 	}
-	f.log.purgeSeen.Store(stored[metaPurgeSeen] != "" && facts.Audit.Why != 0)
+	f.log.purgeSeen.raise(facts.PurgeSeen)
 	bucket.LargeKeysOf(f.cfg.Watcher).Merge(stored[metaLargeKeys])
 	f.goal = f.loadTo
 	f.draft.Resumed = !f.loading(cursor, f.draft.Settled) || cursor.IsNone() && layout.WasEmpty(s, capability.Of(s).Marks)
@@ -118,8 +116,8 @@ func (f *Follower) recordsAt(cursor kv.Cursor, settled uint64) records {
 	if f.audits.loadDoubt != 0 {
 		loadDoubt = strconv.FormatUint(f.audits.loadDoubt, 10)
 	}
-	if cursor.SeenEvicting && f.log.purgeSeen.Load() {
-		purgeSeen = "1"
+	if cursor.SeenEvicting {
+		purgeSeen = layout.PurgeSeenRecord(f.log.purgeSeen.get())
 	}
 	return records{
 		mirror, mirrored, loading, unmarked, belowCursor, f.agingRecord(), f.caughtUpRecord(cursor), loadDoubt,

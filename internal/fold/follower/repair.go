@@ -82,8 +82,12 @@ func (f *Follower) readLog(ctx context.Context) (*reading, error) {
 		return nil, err
 	}
 	r := &reading{info, time.Now(), cursor.Revision()}
+	known := f.log.getIdentity()
 	if !f.log.read(r) {
 		return nil, errOtherLog
+	}
+	if f.log.limitsDiffer(known) {
+		f.post(limitsChanged{})
 	}
 	f.cfg.Parting.Read(info)
 	// Once a limit is removed, the rows that it evicted would look purged, to an audit and to a running repair.
@@ -109,10 +113,19 @@ func Doubts(tables repair.Tables, why kv.AuditReason) kv.AuditReason {
 
 // checkRelist finds out whether a re-list that has ended may lack evicted values.
 func (f *Follower) checkRelist() {
-	if r, err := f.readLog(f.ctx); err == nil {
-		why := Doubts(f.cfg.Tables, listingAudit(r.info))
-		f.post(input{machine.RetentionRead{AuditReasons: why, Head: r.info.Last, Whole: listingComplete(r.info)}})
+	r, err := f.readLog(f.ctx)
+	if err != nil {
+		return
 	}
+
+	// Without this, one overwrite in a new bucket would make its first nodes report missing rows.
+	if f.log.firstNode.Load() && eviction.TooYoungToEvict(r.info) {
+		f.post(input{machine.RetentionRead{Young: true}})
+		return
+	}
+
+	why := Doubts(f.cfg.Tables, listingAudit(r.info))
+	f.post(input{machine.RetentionRead{AuditReasons: why, Head: r.info.Last, Whole: listingComplete(r.info)}})
 }
 
 func (f *Follower) startRepair(e machine.Repair) {
@@ -218,6 +231,12 @@ func (f *Follower) repaired(ev repairEnded) machine.Input {
 func (f *Follower) noteOutcome(out *repair.Outcome, report *repair.Report) {
 	f.countNewLog(out, report)
 	f.audits.loadDoubt = 0
+	f.log.firstNode.Store(out.FirstNode)
+	if out.Adopted {
+		f.log.purgeSeen.clear(layout.AnyRevision)
+	} else if report.Artifact != "" {
+		f.takePurgeSeen(out.Cursor.Revision(), out.PurgeSeen)
+	}
 	if f.loading(f.repairs.startedAt, f.draft.Settled) {
 		f.loadTo = report.Last
 	}

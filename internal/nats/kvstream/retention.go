@@ -45,6 +45,7 @@ func (st *Stream) LogInfo(info *jetstream.StreamInfo) kv.LogInfo {
 		Connected: mirror.Active >= 0 && mirror.Active < originSilence,
 		Lag:       mirror.Lag,
 		Filtered:  IsFiltered(&info.Config),
+		Sourced:   len(info.Config.Sources) > 0,
 		Batches:   info.Config.AllowAtomicPublish || info.Config.Mirror != nil,
 		Bucket:    st.Bucket,
 		Created:   info.Created,
@@ -135,6 +136,7 @@ func (st *Stream) floor(c *jetstream.StreamConfig, ttls bool) kv.Floor {
 
 	if DiscardsOld(c) && c.MaxBytes > 0 {
 		f.Bytes = uint64(c.MaxBytes)
+		f.Largest = Largest(c, st.API.Conn)
 	}
 	if DiscardsOld(c) && c.MaxMsgs > 0 {
 		f.Messages = uint64(c.MaxMsgs)
@@ -146,6 +148,9 @@ func (st *Stream) floor(c *jetstream.StreamConfig, ttls bool) kv.Floor {
 // control line, and the record's own fields.
 const messageOverhead = 4<<10 + 64
 
+// defaultMaxPayload is the server's default max_payload. Writers may have it even if this client's account has less.
+const defaultMaxPayload = 1 << 20
+
 // Largest returns kv.LogInfo.Largest, for a stream that evicts by size.
 func Largest(c *jetstream.StreamConfig, nc *nats.Conn) uint64 {
 	if !DiscardsOld(c) {
@@ -154,7 +159,7 @@ func Largest(c *jetstream.StreamConfig, nc *nats.Conn) uint64 {
 
 	size := int64(c.MaxMsgSize)
 	if size <= 0 && nc != nil {
-		size = nc.MaxPayload()
+		size = max(nc.MaxPayload(), defaultMaxPayload)
 	}
 	if size <= 0 {
 		return 0

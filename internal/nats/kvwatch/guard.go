@@ -7,6 +7,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/internal/nats/kvstream"
 	"github.com/typedfold/fold/internal/nats/pace"
@@ -107,21 +108,25 @@ func (w *watch) guard(ctx context.Context) error {
 		return &lostError{bucket: w.stream.Bucket, why: "a gap in the revisions can't be checked", err: err}
 	}
 	w.gaps.checkedAt, w.gaps.clock = time.Now(), serverClock{kvstream.Nanos(info.TimeStamp), asked}
-	return w.overrun(ctx, info, !w.out.behind && !w.out.lagged)
+	return w.overrun(ctx, info, asked, !w.out.behind && !w.out.lagged)
 }
 
 // overrun returns a *kv.ExpiredError if retention may have evicted messages after the last revision returned, or for a
-// re-list after its initial head. keptUp is as in kv.Delivery. OpenRequest.OnGap can replace the error.
-func (w *watch) overrun(ctx context.Context, now *jetstream.StreamInfo, keptUp bool) error {
+// re-list after its initial head. asked is when now was requested, and keptUp is as in kv.Delivery. OpenRequest.OnGap
+// can replace the error.
+func (w *watch) overrun(ctx context.Context, now *jetstream.StreamInfo, asked time.Time, keptUp bool) error {
 	if w.req.OnGap == kv.GapIgnored {
 		return nil
 	}
 	base := w.gapBase()
 	var err error = &kv.ExpiredError{Bucket: w.stream.Bucket, Cursor: kv.CursorAt(base.rev), First: now.State.FirstSeq}
 	gap := w.risk.Gap(base.rev, base.nano)
-	startIsWhole := !protocol.LiveGapIsExpiry(w.risk.Possible(), base.rev, now.State.FirstSeq) ||
-		w.risk.OnlyOverwritten(gap, keptUp, w.stream.LogInfo(now))
-	if startIsWhole && !w.originEvicted(ctx, gap, now) {
+	verdict := w.risk.Judge(gap, keptUp, w.stream.LogInfo(now))
+	clock := serverClock{kvstream.Nanos(now.TimeStamp), asked}
+	if verdict == eviction.UnlessPurged && (!keptUp || w.lapsedSince(base.nano, clock)) {
+		w.out.assumed = true
+	}
+	if verdict != eviction.MayBeEvicted && !w.originEvicted(ctx, gap, now) {
 		err = w.src.checkPinned(ctx, now, kv.CursorAt(base.rev), base.nano)
 	}
 	if w.req.OnGap == kv.GapReported && errors.Is(err, kv.ErrCursorExpired) {
@@ -130,24 +135,27 @@ func (w *watch) overrun(ctx context.Context, now *jetstream.StreamInfo, keptUp b
 	return err
 }
 
+// lapsedSince reports whether the watch may have been without an open request after a server time.
+func (w *watch) lapsedSince(nano int64, clock serverClock) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return !w.in.lapsedAt.IsZero() && clock.nano+w.in.lapsedAt.Sub(clock.local).Nanoseconds() > nano
+}
+
 // checkPinned returns an *kv.ExpiredError if something after the cursor may have aged out behind a permanent message.
 // Nothing after the cursor was written before writtenAt.
 func (src *Source) checkPinned(
 	ctx context.Context, info *jetstream.StreamInfo, cursor kv.Cursor, writtenAt int64,
 ) (err error) {
-	if info.Config.MaxAge == 0 || !info.Config.AllowMsgTTL {
-		return nil
-	}
-	gap := protocol.PinnedGap(protocol.Pinned{
-		Cursor: cursor.Revision(), First: info.State.FirstSeq, Last: info.State.LastSeq,
-		MaxAge:    info.Config.MaxAge.Nanoseconds(),
-		WrittenAt: max(writtenAt, kvstream.Nanos(info.State.FirstTime)), Now: kvstream.Nanos(info.TimeStamp),
-	}, func(rev uint64) (life protocol.Lifetime) {
+	lifetime := func(rev uint64) (life protocol.Lifetime) {
 		if err == nil && rev != 0 {
 			life, err = src.lifetime(ctx, rev)
 		}
 		return life
-	})
+	}
+
+	after := eviction.Gap{After: cursor.Revision(), WrittenAt: writtenAt}
+	gap := eviction.AgedOutBehindPin(after, src.stream.LogInfo(info), kvstream.Nanos(info.State.FirstTime), lifetime)
 	switch {
 	case err != nil:
 		return &lostError{bucket: src.stream.Bucket, why: "a gap in the revisions can't be checked", err: err}

@@ -34,6 +34,9 @@ type inflow struct {
 	late   bool // the last delivery arrived long after it was written, or predates the watch
 	lagged bool // a revision was skipped next to such a delivery, since the buffers were swapped
 
+	arrivedAt time.Time // of the last message or heartbeat
+	lapsedAt  time.Time // when an expired request was last replaced late
+
 	heard         int64     // the latest watermark of a mirror that may be pinned; see watch.watermark
 	originAskedAt time.Time // for that
 
@@ -54,10 +57,20 @@ func (w *watch) onMessage(m *nats.Msg) {
 	if w.in.lost != nil {
 		return
 	}
+
+	now := time.Now()
+	if !w.in.arrivedAt.IsZero() && now.Sub(w.in.arrivedAt) > w.maxSilence() { // as when the process was frozen
+		w.in.cutAt = now
+	}
+	w.in.arrivedAt = now
+
 	if n := len(w.stream.Prefix); len(m.Subject) > n && m.Subject[:n] == w.stream.Prefix {
 		w.deliverLocked(m, m.Subject[n:])
 	} else {
-		w.in.status = liveness{activity: w.in.activity, at: time.Now()}
+		w.in.status = liveness{activity: w.in.activity, at: now}
+		if w.puller.ExpiredFor(keepUpEvicting) {
+			w.in.lapsedAt = now
+		}
 		w.statusLocked(m)
 	}
 	w.noteReachedLocked()

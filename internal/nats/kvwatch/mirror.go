@@ -100,11 +100,19 @@ func (w *watch) originEvicted(ctx context.Context, gap eviction.Gap, info *jetst
 		return !gap.MirrorSuggestsKept(mirror)
 	}
 
-	kept := gap.OriginKept(origin)
-	if kept {
-		w.gaps.originKept = mirror.Last
+	verdict := gap.JudgeOrigin(origin)
+	if verdict == eviction.MayBeEvicted {
+		return true
 	}
-	return !kept
+
+	// After an outage the mirror was behind, even if the watch was not. An idle watch's watermark is a probe old.
+	hadOutage := mirror.ServerTime.Sub(time.Unix(0, gap.WrittenAt)) > w.probeInterval()+2*eviction.InContact
+	if verdict == eviction.UnlessPurged && hadOutage {
+		w.out.assumed = true
+	}
+
+	w.gaps.originKept = mirror.Last
+	return false
 }
 
 // contactProbeEvery is the probe interval that keeps a watermark within eviction.InContact, although a probe can be

@@ -387,6 +387,8 @@ func (src *Source) newWatch(req kv.OpenRequest, info *jetstream.StreamInfo) *wat
 		wake:          make(chan struct{}, 1),
 	}
 	w.risk.Reset(w.info.Retention)
+	w.risk.NoteLargest(req.Known.Floor.Largest, 0)
+	w.risk.NoteLargest(w.info.Retention.Floor.Largest, w.info.Last)
 	_, w.exact = req.Scope.Filters()
 	start := mark{rev: req.After.Revision(), nano: eviction.WrittenAt(req)}
 	w.clock.Store(&serverClock{kvstream.Nanos(info.TimeStamp), now})

@@ -314,7 +314,9 @@ func (w *watch) bounds(ctx context.Context) (*jetstream.StreamInfo, error) {
 func (w *watch) noteSettings(info *jetstream.StreamInfo) {
 	w.nodes.Store(int64(info.State.Consumers))
 	w.clock.Store(&serverClock{kvstream.Nanos(info.TimeStamp), time.Now()})
-	w.risk.Note(w.stream.Retention(info))
+	retention := w.stream.Retention(info)
+	w.risk.Note(retention)
+	w.risk.NoteLargest(retention.Floor.Largest, info.State.LastSeq)
 	w.noteLeader(info)
 }
 
@@ -326,6 +328,7 @@ func (w *watch) applyProbe(ctx context.Context) error {
 	}
 	if c.head <= returned.rev { // only the watermark can move: any later message was written after the head was read
 		returned.advance(c.head, c.headNano)
+		w.noteIdle(c)
 		return nil
 	}
 	p := protocol.Progress{Head: c.head, Scanned: c.Scanned, Delivered: c.Delivered, Received: returned.received, Current: returned.rev}
@@ -333,13 +336,23 @@ func (w *watch) applyProbe(ctx context.Context) error {
 		return nil
 	}
 	if c.bounds != nil { // the revisions up to the head are a gap like any other
-		if err := w.overrun(ctx, c.bounds, w.keptUp()); err != nil {
+		if err := w.overrun(ctx, c.bounds, c.at, w.keptUp()); err != nil {
 			return err
 		}
 	}
 	returned.advance(c.head, c.headNano)
 	w.reportCut(c.at)
+	w.noteIdle(c)
 	return nil
+}
+
+// noteIdle ends the lag of the last delivery, once a probe has found nothing more to deliver.
+func (w *watch) noteIdle(c *probeResult) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if c.idle && w.in.last.received == c.Delivered {
+		w.in.late = false
+	}
 }
 
 // takeProbeResult returns the last probe's result, once: when the reader has returned every delivery that it counted.

@@ -63,6 +63,7 @@ type request struct {
 	parts           int // whose last status has not arrived
 	partBytes       int // the size of each
 	delivered       bool
+	sentAt          time.Time
 	overdue         *time.Timer // of a bulk request
 }
 
@@ -156,6 +157,13 @@ func (p *Puller) Waiting() bool {
 	return p.queued || p.open != nil && p.open.pool == &p.b.bulk
 }
 
+// ExpiredFor reports whether the open request is a standing one that the server has ended more than d ago.
+func (p *Puller) ExpiredFor(d time.Duration) bool {
+	p.b.mu.Lock()
+	defer p.b.mu.Unlock()
+	return p.open != nil && p.open.pool == &p.b.standing && time.Since(p.open.sentAt) > p.cfg.Expires+d
+}
+
 // Reset forgets an open standing request that the server is known not to have. The next Pull sends another.
 func (p *Puller) Reset() {
 	p.b.mu.Lock()
@@ -218,7 +226,7 @@ func (p *Puller) send(from *pool, parts, messages, bytes int, options string) {
 	p.sent++
 	p.open = &request{
 		reply: p.cfg.Inbox + "." + strconv.FormatUint(p.sent, 10), pool: from,
-		messages: parts * messages, bytes: parts * bytes, parts: parts, partBytes: bytes,
+		messages: parts * messages, bytes: parts * bytes, parts: parts, partBytes: bytes, sentAt: time.Now(),
 	}
 	from.requests++
 	from.bytes += p.open.bytes

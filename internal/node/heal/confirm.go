@@ -72,7 +72,8 @@ func ClearDoubt(ctx context.Context, s store.Store) (err error) {
 		return err
 	}
 
-	for _, name := range []string{store.MetaPendingAudit, store.MetaUnmarked, layout.MetaLoadDoubt} {
+	doubts := []string{store.MetaPendingAudit, store.MetaUnmarked, layout.MetaLoadDoubt, layout.MetaPurgeSeen}
+	for _, name := range doubts {
 		batch.Ops = append(batch.Ops, store.Op{Key: store.MetaKey(name), Delete: true})
 	}
 	return s.Apply(ctx, &batch, s.Cursor())

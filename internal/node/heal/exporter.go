@@ -52,6 +52,8 @@ const (
 type role struct {
 	log   int64
 	doubt uint64
+	// purgeSeen is true if a purge may have hidden a delete from the node. See healthy.go.
+	purgeSeen bool
 }
 
 // exporter runs a node's export rounds.
@@ -83,6 +85,8 @@ type exporter struct {
 	// notEnlarged is when the node last failed to enlarge the store.
 	notEnlarged time.Time
 	settling    settling
+	// healthyAsks counts the requests to healthy peers since the node was last healthy itself.
+	healthyAsks int
 }
 
 // Export answers the peers' requests and takes part in the export rounds, until f is closed. local is the store of f.
@@ -106,7 +110,7 @@ func (e *exporter) role() role {
 	if err != nil || facts.Mirror {
 		return role{}
 	}
-	return role{facts.Log.CreatedUnixNano, layout.Doubt(facts.Audit)}
+	return role{facts.Log.CreatedUnixNano, layout.Doubt(facts.Audit), facts.PurgeSeen != 0}
 }
 
 // listen adds a task that keeps the node in the groups of its role, and in none while it could not serve a request.
@@ -119,7 +123,7 @@ func (e *exporter) listen(g *task.Group) {
 		is := e.role()
 		if is != was {
 			leave()
-			was, leave = is, e.join(is, e.accept, group(is.doubt), anyPeer)
+			was, leave = is, e.join(is, e.accept, is.groups()...)
 			offer(e.changed, struct{}{})
 			e.wakeRounds.Notify()
 		}
@@ -308,12 +312,24 @@ func (e *exporter) consider(ctx context.Context, request *string) (again time.Du
 	if err != nil || request != nil && *request != n.name {
 		return 0, err
 	}
+	if !own.purgeSeen {
+		e.healthyAsks = 0
+	}
 	settles := !removed && e.settlesFrom(n, own)
 	if request == nil && !isDue && e.unreplaced == nil {
 		if own.doubt != 0 && (n.doubt != 0 || n.at.Revision < max(own.doubt, e.since) || e.Source.damage(n.name) != nil) { // no artifact can settle the doubt yet
 			return e.askForBetter(ctx, own, n)
 		}
+		if own.purgeSeen && own.doubt == 0 {
+			return e.askHealthyPeers(ctx, own)
+		}
 		return 0, err
+	}
+	if own.purgeSeen { // its artifact would pass the problem on
+		if r, err := e.ask(ctx, e.own, own.log, healthyPeer, n.name); (r.came && !r.failing()) || err != nil {
+			e.unreplaced = nil
+			return minLease, err
+		}
 	}
 	for _, peer := range []uint64{0, n.doubt} {
 		if protocol.ExportYields(own.doubt, peer, n.doubt) {
@@ -462,7 +478,7 @@ func (e *exporter) export(ctx context.Context, dir string, own role, n newest) (
 	switch {
 	case err != nil:
 		return m, err
-	case e.role() != own, role{m.Log.CreatedUnixNano, layout.Doubt(m.Owed)} != own:
+	case e.role() != own, role{m.Log.CreatedUnixNano, layout.Doubt(m.Owed), own.purgeSeen} != own:
 		return m, errOutdated
 	case e.inNATS:
 		return m, e.makeRoom(ctx, m)

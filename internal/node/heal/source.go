@@ -6,8 +6,10 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
+	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/sys/jitter"
@@ -41,6 +43,8 @@ type Source struct {
 	series []*series
 	// offered makes the fold look for an artifact that settles its doubts.
 	offered chan struct{}
+	// noPeer is the result of FoundNoPeer.
+	noPeer atomic.Bool
 
 	mu sync.Mutex
 	// listed are the artifacts as of pointers. A fold with doubts looks for one all the time, and mostly finds no change.
@@ -67,6 +71,7 @@ func (s *Source) Offered() <-chan struct{} { return s.offered }
 // AskPeers returns once there is an artifact that a fold at cursor can restore, or no peer that could export one. Peers whose
 // export fails or makes no progress count as none.
 func (s *Source) AskPeers(ctx context.Context, cursor kv.Cursor) error {
+	s.noPeer.Store(false)
 	if cursor.IsNone() && s.skipStore(ctx) {
 		return nil
 	}
@@ -101,6 +106,7 @@ func (s *Source) AskPeers(ctx context.Context, cursor kv.Cursor) error {
 		} else {
 			silent++
 			if s.alone(silent >= aloneAsks && time.Since(replied) >= aloneAfter) {
+				s.noPeer.Store(replied == began)
 				return nil
 			}
 			wait = min(wait, aloneAfter/2)
@@ -110,6 +116,9 @@ func (s *Source) AskPeers(ctx context.Context, cursor kv.Cursor) error {
 		}
 	}
 }
+
+// FoundNoPeer reports whether the last call of AskPeers has ended without a reply from any peer.
+func (s *Source) FoundNoPeer() bool { return s.noPeer.Load() }
 
 // watchExport looks for signs that the export is under way. One that can't be read is none.
 func (s *Source) watchExport(ctx context.Context, seen sight, p *patience) {
@@ -257,7 +266,7 @@ func (s *Source) whyUnusable(ctx context.Context, from *series, n newest, revisi
 		return fmt.Errorf("artifact %s was removed", n.name), nil
 	}
 
-	w, err := s.a.Log.Open(ctx, n.resume)
+	w, err := s.a.Log.Open(ctx, eviction.AfterArtifact(n.resume, info.Retention))
 	switch {
 	case errors.Is(err, kv.ErrCursorExpired):
 		return n.expired(info), nil

@@ -13,6 +13,10 @@
 //   - A node without a long absence has no doubt, and none of its writes is refused.
 //   - If one running node has every write and no doubt, the others at its site get well by themselves.
 //
+// Some histories have an operator, who purges a prefix, compacts, and raises or lowers each limit and the maximum value
+// size, while nodes run, are away or are frozen. One of their nodes has a low payload limit. There a node with a wrong
+// row may report only a pending audit, and refuse no write.
+//
 // A failure prints the history and a replay command. A seed repeats the steps, but not which overwritten values a watch
 // skips. For a longer search, set FOLD_TEST_LONG=1 and pass -fold.seeds=100 -fold.episodes=10.
 //

@@ -38,6 +38,7 @@ const (
 	stopped absence = "stopped"
 	cutOff  absence = "cut off"
 	stalled absence = "stalled"
+	frozen  absence = "frozen"
 )
 
 // member is a node of a fleet, with what the test knows of its past.
@@ -82,7 +83,9 @@ type fleet struct {
 	last   uint64
 	// values and fillers count those that were made so far.
 	values, fillers int
-	history         []string
+	// junk has the keys of the operator's last flood.
+	junk    []string
+	history []string
 	// opening is true during the first episode, which takes no easy way out.
 	opening bool
 }
@@ -155,6 +158,7 @@ func (f *fleet) add(name, bucket string) *member {
 		log:    fold.Logger(testkit.Logger(f.t, name)),
 		link:   newLink(f.t, f.server),
 	}
+	m.link.lowPayload = f.operated && name == "c"
 	f.t.Cleanup(func() { f.stop(m) })
 	f.members = append(f.members, m)
 
@@ -213,6 +217,11 @@ func (f *fleet) leave(m *member, how absence) {
 		m.link.cut()
 	case stalled:
 		m.link.stall()
+	case frozen:
+		m.link.freeze()
+		if !f.within(time.Minute, m.link.isDown) {
+			f.fail("no pull request of %s has expired", m.name)
+		}
 	}
 	m.away = how
 }
@@ -326,12 +335,18 @@ func (m *member) doubts() bool {
 	return s.Unconfirmed > 0 || strings.Contains(s.Owed, "listing")
 }
 
+// reports reports whether the node has a doubt, or at least shows its pending audit as a problem.
+func (m *member) reports() bool {
+	s := m.db.Status()
+	return m.doubts() || (s.Owed != "" && !s.RoutineAudit)
+}
+
 func (m *member) String() string {
 	if m.db == nil {
 		return m.name + " is stopped"
 	}
 
 	s := m.db.Status()
-	return fmt.Sprintf("%s is %s at revision %d (unconfirmed rows: %d, pending audit: %q, unproven: %t)",
-		m.name, s.State, s.Applied, s.Unconfirmed, s.Owed, s.Unproven)
+	return fmt.Sprintf("%s is %s at revision %d (unconfirmed rows: %d, pending audit: %q, unproven: %t, routine: %t)",
+		m.name, s.State, s.Applied, s.Unconfirmed, s.Owed, s.Unproven, s.RoutineAudit)
 }

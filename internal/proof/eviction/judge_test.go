@@ -51,7 +51,10 @@ func (f *fleet) describeWrongRows(m *member) string {
 	return fmt.Sprintf("%d wrong rows [%s]", len(wrong), strings.Join(wrong[:min(len(wrong), 5)], "; "))
 }
 
-func (f *fleet) isWell(m *member) bool { return !m.doubts() && len(f.wrongRows(m)) == 0 }
+func (f *fleet) isWell(m *member) bool { return !f.warns(m) && len(f.wrongRows(m)) == 0 }
+
+// warns reports whether a node says that its rows may be wrong. A pending audit is enough only beside an operator.
+func (f *fleet) warns(m *member) bool { return m.doubts() || (f.operated && m.reports()) }
 
 // judgeSteady checks that the nodes without a long absence get every write, and have no doubt meanwhile.
 func (f *fleet) judgeSteady() {
@@ -106,7 +109,7 @@ func (f *fleet) judgeLosses(members []*member) {
 	for _, m := range members {
 		switch {
 		case len(f.wrongRows(m)) == 0:
-		case m.doubts():
+		case f.warns(m):
 			f.met[metReportedLoss]++
 		default:
 			f.fail("hidden loss: %s reports no doubt, but has %s", m.name, f.describeWrongRows(m))
@@ -136,7 +139,8 @@ func (f *fleet) judgeAudits() {
 	for _, m := range f.where(func(m *member) bool { return m.steady }) {
 		cleared := func() bool {
 			s := m.db.Status()
-			return !s.Unproven || s.RoutineAudit
+			allWarn := f.operated && !slices.ContainsFunc(f.peers(m), f.isWell) // that takes fold confirm
+			return !s.Unproven || s.RoutineAudit || allWarn
 		}
 		if !f.within(auditTime, cleared) {
 			f.fail("false alarm: %s has missed nothing, but after %v, %s", m.name, auditTime, m)

@@ -1,10 +1,13 @@
 package eviction
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"net"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -25,7 +28,13 @@ type link struct {
 	conn net.Conn
 	// restored is nil while the link is up.
 	restored chan struct{}
+	// freezes is true while the link waits for the end of a pull request, to stall then.
+	freezes bool
+	// lowPayload makes the server announce lowPayloadLimit, as it does to an account with that limit.
+	lowPayload bool
 }
+
+const lowPayloadLimit = 64 << 10
 
 func newLink(t *testing.T, server *natstest.Server) *link {
 	var options nats.Options
@@ -58,6 +67,23 @@ func (l *link) stall() {
 	l.restored = make(chan struct{})
 }
 
+// freeze stalls the link once a watch's pull request expires, which is the worst moment for a process to be frozen: the
+// server keeps nothing for it, and after a short time its connection and its heartbeats look healthy.
+func (l *link) freeze() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.freezes = true
+}
+
+func (l *link) isDown() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.restored != nil
+}
+
+// pullExpiry matches the status that ends a watch's request for messages.
+var pullExpiry = regexp.MustCompile(`HMSG \S+\.\d+ [ \d]+\r\nNATS/1.0 408`)
+
 // cut closes the connection, and refuses new ones.
 func (l *link) cut() {
 	synctest.Wait()
@@ -86,6 +112,15 @@ func (c linkConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 
 	c.link.mu.Lock()
+	if c.link.lowPayload {
+		const announced = `"max_payload":1048576`
+		lower := fmt.Appendf(nil, `"max_payload":%7d`, lowPayloadLimit)
+		copy(p, bytes.Replace(p[:n], []byte(announced), lower, 1))
+	}
+	if c.link.freezes && pullExpiry.Match(p[:n]) {
+		c.link.freezes = false
+		c.link.restored = make(chan struct{})
+	}
 	restored := c.link.restored
 	c.link.mu.Unlock()
 

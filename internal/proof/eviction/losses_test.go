@@ -50,6 +50,8 @@ type scenario struct {
 	filter string
 	// noTTLs is the nodes' setting of that name.
 	noTTLs bool
+	// operated adds an operator, and gives node c a low payload limit.
+	operated bool
 	// rough allows long absences. Without them, no write is ever lost.
 	rough bool
 	seed  uint64
@@ -97,11 +99,14 @@ func TestDoubtsMatchLosses(t *testing.T) {
 		{name: "size", config: bySize},
 		{name: "both", config: byBoth},
 		{name: "mirror", config: fold.BucketConfig{MaxAge: ageLimit}, mirrored: true},
+		{name: "operator", config: bySize, operated: true},
 	}
 	if testkit.IsLong() {
 		scenarios = append(scenarios,
 			scenario{name: "no-ttls", config: withMarkers(), noTTLs: true},
 			scenario{name: "size-mirror", config: bySize, mirrored: true},
+			scenario{name: "operator-both", config: byBoth, operated: true},
+			scenario{name: "operator-any-size", config: withAnyValueSize(), operated: true},
 		)
 	}
 
@@ -129,6 +134,14 @@ func (f *fleet) play() {
 	if f.rough {
 		first = f.longTrip
 		choices = append(choices, f.longTrip, f.longTrip, f.longTrip, f.longTrip)
+	}
+
+	if f.operated {
+		choices = append(choices, f.maintenance, f.maintenance)
+	}
+	if f.operated && f.rough {
+		first = f.anyIncident
+		choices = append(choices, f.anyIncident, f.anyIncident, f.anyIncident, f.compaction)
 	}
 
 	f.opening = true
@@ -196,12 +209,20 @@ func (f *fleet) absentKey() routeKey {
 // evictAll makes the bucket evict all that it has now, by one of its limits. Its age-out markers may expire too.
 func (f *fleet) evictAll() {
 	bySize := f.config.DiscardOld && (f.config.MaxAge == 0 || f.oneIn(3))
-	if bySize {
+	switch {
+	case bySize && f.operated:
+		f.floodWithJunk()
+		f.sleep(noticedPause)
+		if f.oneIn(2) {
+			f.purgeJunk()
+		}
+		return
+	case bySize:
 		f.flood(fillerKeys)
 		return
 	}
 
-	pause := ageLimit + f.between(time.Second, 10*time.Second)
+	pause := f.config.MaxAge + f.between(time.Second, 10*time.Second)
 	if f.config.MarkerTTL > 0 && !f.oneIn(3) {
 		pause += f.config.MarkerTTL
 	}
@@ -278,6 +299,9 @@ func (f *fleet) shortTrip() {
 	}
 	f.hotKeys()
 	f.change(f.anyKey())
+	if f.operated {
+		f.operate()
+	}
 	if f.mayHaveTTLs() {
 		f.sleep(f.between(time.Millisecond, shortWithMarkers))
 	} else {
@@ -293,6 +317,9 @@ func (f *fleet) shortTrip() {
 	f.awaitMirror()
 	f.judgeSteady()
 	f.conditionalWrites()
+	if f.operated {
+		f.sleep(settingsPoll)
+	}
 }
 
 // longTrip has nodes stay away while the bucket evicts, mostly writes that they have missed. Some stay away after it.

@@ -74,13 +74,17 @@ func (f *fleet) send(k routeKey, row *routesv1.Route) write {
 // change puts or deletes a row without a fold.
 func (f *fleet) change(k routeKey) {
 	if f.latest(k).exists() && f.oneIn(3) {
-		f.tick()
-		version := testkit.Value(f.origin.Delete(f.ctx, k.String(), kv.DeleteOptions{}))
-		f.record(k, write{revision: version.Seq()})
-		f.note("delete %s @%d", k.Domain, version.Seq())
+		f.remove(k)
 		return
 	}
 	f.put(k)
+}
+
+func (f *fleet) remove(k routeKey) {
+	f.tick()
+	version := testkit.Value(f.origin.Delete(f.ctx, k.String(), kv.DeleteOptions{}))
+	f.record(k, write{revision: version.Seq()})
+	f.note("delete %s @%d", k.Domain, version.Seq())
 }
 
 func (f *fleet) put(k routeKey) {
@@ -202,6 +206,9 @@ func (f *fleet) writeThrough(m *member, k routeKey) {
 	// treats it as absent. It must say that it may lack rows.
 	knowsOfLoss := doubted || (m.doubts() && m.db.Status().State == runtime.StateLive)
 	excused := evicted && lacked && !a.basis.exists() && knowsOfLoss
+	// A node that goes on after a gap refuses no write. If a purge has hidden a loss there, it only reports that.
+	reportsGap := m.reports() && strings.Contains(m.db.Status().Owed, "markers")
+	excused = excused || (f.operated && !m.steady && evicted && reportsGap)
 	conflict := errors.Is(a.err, fold.ErrConflict)
 
 	switch {

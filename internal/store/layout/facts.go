@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"strconv"
 
 	"github.com/typedfold/fold/runtime/kv"
@@ -17,6 +18,8 @@ const (
 	MetaLoading = "loading"
 	// MetaLoadDoubt records that the store lacks only evicted updates from before its first load.
 	MetaLoadDoubt = "load-doubt"
+	// MetaPurgeSeen holds Facts.PurgeSeen of a log that has evicted. See PurgeSeenRecord.
+	MetaPurgeSeen = "purge-seen"
 	// MetaSettled holds the settled revision, in decimal, while that is below the cursor.
 	MetaSettled = "settled"
 	// MetaMirrored and MetaCaughtUp record checks that the store's follower has made. Without them it checks again.
@@ -31,6 +34,9 @@ type Facts struct {
 	// Settled is the revision up to which reads are complete.
 	Settled uint64
 	Audit   kv.PendingAudit
+	// PurgeSeen is 0 while the pending audit is only a precaution. Otherwise it is the revision up to which a purge or a
+	// compaction may have hidden a delete from the store, or AnyRevision.
+	PurgeSeen uint64
 	// Loading is true if the first load has begun and has not ended. It ends at revision LoadTo.
 	Loading bool
 	LoadTo  uint64
@@ -67,9 +73,38 @@ func ReadFacts(g store.Getter, cursor kv.Cursor) (_ Facts, err error) {
 		f.Settled = min(f.Settled, settled)
 	}
 	f.Log.Floor = parseFloor(r.bytes(MetaFloor))
+	if f.Audit.Why != 0 {
+		f.PurgeSeen = parsePurgeSeen(r.bytes(MetaPurgeSeen))
+	}
 	f.Mirror = r.bytes(store.MetaMirror) != nil
 	f.Transient = string(r.bytes(MetaTransient)) == TransientAt(cursor.Revision())
 	return f, r.err
+}
+
+// AnyRevision is Facts.PurgeSeen after a purge of messages that the store had applied. Its peers have them too, so a
+// later revision of theirs proves nothing.
+const AnyRevision uint64 = math.MaxUint64
+
+// PurgeSeenRecord returns the value of MetaPurgeSeen: "" for 0, "1" for AnyRevision, and otherwise the revision in
+// decimal. Older releases write only "1", and take any value for it.
+func PurgeSeenRecord(revision uint64) string {
+	switch revision {
+	case 0:
+		return ""
+	case AnyRevision:
+		return "1"
+	}
+	return strconv.FormatUint(revision, 10)
+}
+
+func parsePurgeSeen(record []byte) uint64 {
+	if len(record) == 0 {
+		return 0
+	}
+	if revision, err := strconv.ParseUint(string(record), 10, 64); err == nil && revision > 1 {
+		return revision
+	}
+	return AnyRevision
 }
 
 // metaReader reads meta records until the first error.
@@ -166,6 +201,15 @@ func Doubt(pending kv.PendingAudit) uint64 {
 		return 0
 	}
 	return max(pending.At, 1)
+}
+
+// SettledFrom returns the lowest cursor of an artifact that is of use to a store with a pending audit. purgeSeen is as
+// in Facts. Ordinary gaps advance pending.At, and on busy keys they would keep it ahead of every artifact.
+func SettledFrom(pending kv.PendingAudit, purgeSeen uint64) uint64 {
+	if purgeSeen == 0 || Doubt(pending) != 0 {
+		return pending.At
+	}
+	return min(pending.At, purgeSeen)
 }
 
 // CopyOf describes a store, which may be in use. dir is its MarkDir, or nil.

@@ -43,7 +43,8 @@ func LastWatermark(s store.Store, created int64) kv.Watermark {
 	return w
 }
 
-// floorFormat has the life in nanoseconds, the bytes and the messages.
+// floorFormat has the life in nanoseconds, the bytes and the messages. The largest size follows, unless it is 0. Older
+// releases read only the first three.
 const floorFormat = "%d %d %d"
 
 // FloorRecord returns the value of MetaFloor, or "" for none.
@@ -51,13 +52,18 @@ func FloorRecord(f kv.Floor) string {
 	if f == (kv.Floor{}) {
 		return ""
 	}
-	return fmt.Sprintf(floorFormat, f.Life.Nanoseconds(), f.Bytes, f.Messages)
+
+	record := fmt.Sprintf(floorFormat, f.Life.Nanoseconds(), f.Bytes, f.Messages)
+	if f.Largest != 0 {
+		record += fmt.Sprintf(" %d", f.Largest)
+	}
+	return record
 }
 
 // parseFloor returns the zero floor, which promises nothing, for a record that it can't read.
 func parseFloor(record []byte) kv.Floor {
 	var f kv.Floor
-	if _, err := fmt.Sscanf(string(record), floorFormat, &f.Life, &f.Bytes, &f.Messages); err != nil {
+	if n, _ := fmt.Sscanf(string(record), floorFormat+" %d", &f.Life, &f.Bytes, &f.Messages, &f.Largest); n < 3 {
 		return kv.Floor{}
 	}
 	return f

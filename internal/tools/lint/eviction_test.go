@@ -6,8 +6,9 @@ import (
 	"testing"
 )
 
-// evictionFlag matches a read of one of the flags of kv.Retention.
-var evictionFlag = regexp.MustCompile(`\.Evicts(CurrentValues|Inside|ByLimit)\b|Retention(\(\w*\))?\.AgeLimit\b`)
+// evictionFlag matches a read of one of the flags of kv.Retention, or a call of a function that judges them.
+var evictionFlag = regexp.MustCompile(`\.Evicts(CurrentValues|Inside|ByLimit)\b|Retention(\(\w*\))?\.AgeLimit\b|` +
+	`Retention\.Protocol\(|protocol\.(HasEvicted|ListingTruth|LiveGapIsExpiry|PinnedGap|GapHoldsNoEviction)\(`)
 
 // readsEvictionFlags lists what may: their owner, the code that sets them, and examples, which can't import the owner.
 var readsEvictionFlags = []string{

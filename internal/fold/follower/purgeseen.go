@@ -1,0 +1,96 @@
+package follower
+
+import (
+	"sync"
+
+	"github.com/typedfold/fold/internal/eviction"
+	"github.com/typedfold/fold/internal/store/layout"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// This file tracks why a pending audit is more than a precaution. Take a bucket with a size limit:
+//
+//	revision 7        a = 1       ◄ the cursor of a stopped node
+//	revision 8        delete a    evicted by the flood
+//	revision 9..999   a flood     an operator purges it
+//	revision 1000     b = 1
+//
+// The node finds a nearly empty bucket, just as it would if key b had been written 993 times. If it took that for a
+// loss, one busy key would make it refuse writes after each restart. So it goes on, and reports its pending audit.
+//
+// No listing can clear that audit, since the bucket has evicted values. The artifact of a peer that saw the gap can.
+
+// purgeSeen holds layout.Facts.PurgeSeen. It is safe for concurrent use.
+type purgeSeen struct {
+	mu   sync.Mutex
+	upTo uint64
+}
+
+func (p *purgeSeen) get() uint64 {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.upTo
+}
+
+// raise adds the revisions up to one, and reports whether there were none before.
+func (p *purgeSeen) raise(revision uint64) (first bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	first = p.upTo == 0
+	p.upTo = max(p.upTo, revision)
+	return first
+}
+
+// clear removes the revisions, unless some are after this one.
+func (p *purgeSeen) clear(revision uint64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.upTo <= revision {
+		p.upTo = 0
+	}
+}
+
+// audited removes the revisions once no audit is pending at a cursor. A later gap has yet to be committed, and stays.
+func (p *purgeSeen) audited(cursor uint64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.upTo <= cursor || p.upTo == layout.AnyRevision {
+		p.upTo = 0
+	}
+}
+
+// noteResume reports a watch that has resumed on the assumption that the log was not purged.
+func (f *Follower) noteResume(req kv.OpenRequest, ev *watchOpened) {
+	opened := ev.watch.reading
+	if req.After.IsNone() || !f.followsBounded(opened) {
+		return
+	}
+
+	if eviction.JudgeResume(req, opened.info) == eviction.UnlessPurged {
+		ev.in.AuditReasons |= kv.AuditMarkers
+		f.assumeNoPurge(opened.info.Bucket, opened.info.Last, &ev.misses)
+	}
+}
+
+// assumeNoPurge records the verdict eviction.UnlessPurged on a gap that ends at a revision.
+func (f *Follower) assumeNoPurge(bucket string, revision uint64, m *misses) {
+	if f.raisePurgeSeen(revision, m) {
+		f.cfg.Logger.Warn("fold: this node may have missed a delete: it was behind, and the bucket may have been full "+
+			"meanwhile, though only if it was also purged", "revision", revision,
+			"hint", "a lower maximum value size lets a node rule that out; "+
+				"run `fold bucket check "+bucket+"`")
+	}
+}
+
+// raisePurgeSeen is purgeSeen.raise. The first revision makes the audit urgent, since that looks for an artifact.
+func (f *Follower) raisePurgeSeen(revision uint64, m *misses) (first bool) {
+	first = f.log.purgeSeen.raise(revision)
+	m.urgent = m.urgent || first
+	return first
+}
+
+// takePurgeSeen replaces what the fold may have missed up to an artifact's cursor with what its exporter may have.
+func (f *Follower) takePurgeSeen(cursor, exporters uint64) {
+	f.log.purgeSeen.clear(cursor)
+	f.log.purgeSeen.raise(exporters)
+}

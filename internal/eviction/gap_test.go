@@ -207,7 +207,7 @@ func TestNoOperatorHidesAnEvictionBySize(t *testing.T) {
 				gap := Gap{After: cursor, WrittenAt: 1, Floor: sizes.After(cursor, l.floor)}
 				verdict := gap.Judge(log)
 				if verdict == NotEvicted && l.evicted > cursor {
-					t.Fatalf("seed %d: no eviction after %d, although %d was evicted: %+v", seed, cursor, l.evicted, log)
+					t.Fatalf("seed %d: no eviction after %d, but %d was evicted: %+v", seed, cursor, l.evicted, log)
 				}
 				verdicts[verdict]++
 			}

@@ -260,7 +260,9 @@ func (d *purgeDetector) tooYoungToAgeOut(r store.Record, info kv.LogInfo) bool {
 	if info.ServerTime.IsZero() {
 		return false
 	}
-	return eviction.Of(info.Retention).TooYoungToAgeOut(time.Duration(d.ageLimit), r.UnixNano, info.ServerTime.UnixNano())
+
+	policy := eviction.Of(info.Retention)
+	return policy.TooYoungToAgeOut(time.Duration(d.ageLimit), r.UnixNano, info.ServerTime.UnixNano())
 }
 
 // oldestRow returns the lowest revision in a sample of the rows for which counts is true, or 0. Rows outside the scope are

@@ -34,8 +34,8 @@ type Facts struct {
 	// Settled is the revision up to which reads are complete.
 	Settled uint64
 	Audit   kv.PendingAudit
-	// PurgeSeen is 0 while the pending audit is only a precaution. Otherwise it is the revision up to which a purge or a
-	// compaction may have hidden a delete from the store, or AnyRevision.
+	// PurgeSeen is 0 while the pending audit is only a precaution. Otherwise it is the revision up to which a purge
+	// or a compaction may have hidden a delete from the store, or AnyRevision.
 	PurgeSeen uint64
 	// Loading is true if the first load has begun and has not ended. It ends at revision LoadTo.
 	Loading bool

@@ -9,6 +9,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/eviction"
+	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -79,8 +80,7 @@ func (st *Stream) LogInfo(info *jetstream.StreamInfo) kv.LogInfo {
 func began(info *jetstream.StreamInfo) time.Time {
 	s := &info.State
 	hasOlderMessage := s.Msgs > 0 && s.FirstTime.Before(info.Created.Add(-clockSkew))
-	isClustered := info.Cluster != nil && info.Cluster.Name != ""
-	mayBeRestored := isClustered && s.FirstSeq > s.Msgs
+	mayBeRestored := jsapi.Clustered(info) && s.FirstSeq > s.Msgs
 	if info.Config.Mirror != nil || hasOlderMessage || mayBeRestored {
 		return time.Time{}
 	}

@@ -18,6 +18,7 @@ func TestRestoredStreamHasNoKnownAge(t *testing.T) {
 		known           bool
 	}{
 		"a hot key on one server":     {nil, 900, 1, time.Second, true},
+		"a hot key on a leaf node":    {&jetstream.ClusterInfo{Name: "eu", Leader: "eu"}, 900, 1, time.Second, true},
 		"an overwritten first row":    {cluster, 2, 50, time.Second, true},
 		"a restored message":          {cluster, 2, 50, -time.Second, false},
 		"only writes since a restore": {cluster, 62, 1, time.Second, false},

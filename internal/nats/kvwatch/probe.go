@@ -396,5 +396,8 @@ func (w *watch) probeEvery() time.Duration {
 	if w.req.OnGap == kv.GapReported { // a watermark that is older than half of the max age excuses no gap
 		every = min(every, max(w.risk.MaxAge()/4, time.Second))
 	}
+	if w.needsRecentContact() {
+		every = min(every, contactProbeEvery)
+	}
 	return every
 }

@@ -136,6 +136,33 @@ func (h *virtualHub) mutateKept(db *nodetest.DB) error {
 	return err
 }
 
+func TestScopedNodeOfAHealthyMirrorDoesNotAskTheHub(t *testing.T) {
+	natstest.Virtual(t, func(t *testing.T) {
+		h := newVirtualHub(t, jetstream.StreamConfig{MaxBytes: 10 << 20, Discard: jetstream.DiscardOld}, ">")
+		h.put("acme", "first")
+		h.mirror("test", "hub", "")
+		db := h.open(h.server.Route(), t.TempDir(), fold.Scope("site.acme."))
+		h.keepBusy(100 * time.Millisecond)
+		h.pass(10 * time.Second)
+
+		const updates = 10
+		h.infos.Store(0)
+		for i := range updates {
+			h.pass(4330 * time.Millisecond)
+			h.put("acme", fmt.Sprint("h", i))
+		}
+		h.pass(time.Second)
+
+		const comparisons = 2 // a node compares the mirror with its origin about once a minute
+		if got := h.infos.Load(); got > comparisons {
+			t.Errorf("the node has asked the hub %d times, want at most %d", got, comparisons)
+		}
+		if got := testkit.Value(nodetest.ScanSites(t, db)); got != updates+1 {
+			t.Errorf("the node has %d rows, want %d", got, updates+1)
+		}
+	})
+}
+
 func TestMutateOfAKeptRowOnAMirrorOfAFilteredMirror(t *testing.T) {
 	natstest.Virtual(t, func(t *testing.T) {
 		h := newVirtualHub(t, jetstream.StreamConfig{MaxAge: time.Minute}, ">")

@@ -117,23 +117,24 @@ func (e *exporter) role() role {
 func (e *exporter) listen(g *task.Group) {
 	var was, wasBusy role
 	whole := false // the node needs no artifact
-	leave, leaveBusy := func() {}, func() {}
+	groups, busyGroup := e.membership(e.accept), e.membership(func(string) string { return e.holder })
 	check := func(context.Context) (task.Next, error) {
 		barred := e.fold.Barred(condition.Export) != nil // not every condition ends with a signal
 		is := e.role()
 		if is != was {
-			leave()
-			was, leave = is, e.join(is, e.accept, is.groups()...)
+			was = is
+			groups.join(e.subjects(is, is.groups()...)...)
 			offer(e.changed, struct{}{})
 			e.wakeRounds.Notify()
 		}
+		groups.renew()
 		var busy role
 		if e.progressing() {
 			busy = is
 		}
 		if busy != wasBusy {
-			leaveBusy()
-			wasBusy, leaveBusy = busy, e.join(busy, func(string) string { return e.holder }, busyPeer)
+			wasBusy = busy
+			busyGroup.join(e.subjects(busy, busyPeer)...)
 		}
 		live := e.fold.Status().State == runtime.StateLive            // first, since a repair commits its pending audit before the fold is live
 		if pending, err := layout.PendingAudit(e.local); err == nil { // the fold reports a store that fails
@@ -150,8 +151,9 @@ func (e *exporter) listen(g *task.Group) {
 		return next, nil
 	}
 	g.Add(task.Task{
-		Name: "answer peers", Do: check, Every: task.Pace{Least: roleEvery}, Finish: func() { leave(); leaveBusy() },
-		Wake: []*task.Signal{&g.Changed, &e.checkRole, &e.downloads.noted},
+		Name: "answer peers", Do: check, Every: task.Pace{Least: roleEvery},
+		Wake:   []*task.Signal{&g.Changed, &e.checkRole, &e.downloads.noted},
+		Finish: func() { groups.join(); busyGroup.join() },
 	})
 }
 
@@ -177,28 +179,25 @@ func (e *exporter) accept(name string) string {
 	return ""
 }
 
-// join answers the requests to some groups.
-func (e *exporter) join(s role, answer func(name string) string, groups ...string) (leave func()) {
-	var subs []*nats.Subscription
+// membership returns one in no group yet, which replies to a request with the result of answer.
+func (e *exporter) membership(answer func(name string) string) *membership {
+	return &membership{nc: e.JS.Conn(), handle: func(m *nats.Msg) {
+		// The sender chooses the reply's subject, which could be one that only this node may write to.
+		if strings.HasPrefix(m.Reply, natsperm.ExportReply(e.Bucket)) {
+			_ = m.Respond([]byte(answer(string(m.Data)))) // the peer asks again
+		}
+	}}
+}
+
+// subjects returns the subjects of some groups, or none if the node is no exporter.
+func (e *exporter) subjects(s role, groups ...string) (subjects []string) {
+	if s.log == 0 {
+		return nil
+	}
 	for _, g := range groups {
-		if s.log == 0 {
-			break
-		}
-		sub, err := e.JS.Conn().QueueSubscribe(e.subject(e.own, s.log, g), "exporters", func(m *nats.Msg) {
-			// The sender chooses the reply's subject, which could be one that only this node may write to.
-			if strings.HasPrefix(m.Reply, natsperm.ExportReply(e.Bucket)) {
-				_ = m.Respond([]byte(answer(string(m.Data)))) // the peer asks again
-			}
-		})
-		if err == nil { // or the connection is closed
-			subs = append(subs, sub)
-		}
+		subjects = append(subjects, e.subject(e.own, s.log, g))
 	}
-	return func() {
-		for _, sub := range subs {
-			_ = sub.Unsubscribe()
-		}
-	}
+	return subjects
 }
 
 // offer sends v unless c is full.

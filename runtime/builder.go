@@ -205,6 +205,7 @@ func (b *Builder) start(ctx context.Context) (_ *Fold, err error) {
 	if err := f.describeErasures(ctx, &cfg); err != nil {
 		return nil, fmt.Errorf("start fold of bucket %q: record the tables with secrets: %w", b.name, err)
 	}
+	f.describeSafety(&cfg)
 	f.reportLogChanges(&cfg.Events)
 	if err := b.openJournal(f, &cfg); err != nil {
 		return nil, fmt.Errorf("start fold of bucket %q: open the journal: %w", b.name, err)
@@ -215,6 +216,7 @@ func (b *Builder) start(ctx context.Context) (_ *Fold, err error) {
 		f.keepJournal()
 	}
 	f.keepErasing()
+	f.keepSafetyCopy()
 	f.startCleaner()
 	b.running.Store(f)
 	return f, nil

@@ -148,6 +148,7 @@ func (t *target) print(out io.Writer) {
 		if s.Permit {
 			cli.Line(w, "  permit", "to follow the bucket as it is now at the next start")
 		}
+		printSafetyCopy(w, s.SafetyCopy, t.Target)
 	}
 	_ = w.Flush() // to a buffer
 }
@@ -217,6 +218,7 @@ func (t *target) printFold(out io.Writer, f *foldhttp.FoldReport) {
 		disk += fmt.Sprintf("; %s free", statuspage.Bytes(f.Store.FreeBytes))
 	}
 	cli.Line(w, "  store", disk)
+	printSafetyCopy(w, f.SafetyCopy, f.Store.Path)
 	for _, table := range f.Tables {
 		rows := ""
 		if table.Rows != nil {

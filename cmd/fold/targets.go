@@ -65,6 +65,8 @@ type storeSummary struct {
 	Bytes       uint64        `json:"disk_bytes"`
 	// Permit reports whether fold adopt-log has left a permit.
 	Permit bool `json:"permit"`
+
+	SafetyCopy *runtime.SafetyCopyStatus `json:"safety_copy,omitempty"`
 }
 
 // survey is the result of fold status, and one frame of fold top.
@@ -186,6 +188,7 @@ func (t *target) summarize(ctx context.Context, path string) (_ *storeSummary, e
 	return &storeSummary{
 		Bucket: f.Bucket, Cursor: cursorOf(s.Cursor()), Log: f.Log, Audit: f.Audit, Tables: slices.Sorted(maps.Keys(f.Schemas)),
 		Rejected: rejected, Unconfirmed: f.Unconfirmed, Bytes: s.Stats().DiskBytes, Permit: permit != repair.Permit{},
+		SafetyCopy: storedSafetyCopy(s.Info().Path),
 	}, err
 }
 

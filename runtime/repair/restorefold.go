@@ -20,6 +20,12 @@ func (x *restoreRun) fold(ctx context.Context, d *difference, local, remote stor
 	x.p.at.enter(stageFolding)
 	x.p.at.total.Store(d.taken.len() + d.vanished.len())
 	c := x.p.chunks(x.r)
+	confirmed, err := x.guardConfirmed(c, local, remote)
+	if err != nil {
+		return err
+	}
+	defer confirmed.end()
+
 	rows, err := d.taken.read()
 	if err != nil {
 		return err
@@ -67,7 +73,14 @@ func (x *restoreRun) fold(ctx context.Context, d *difference, local, remote stor
 	if err := x.noteEachMarked(ctx, d, remote, remote, NoteUnconfirmed, c); err != nil {
 		return err
 	}
-	return c.flush(ctx)
+	if err := c.flush(ctx); err != nil {
+		return err
+	}
+
+	if x.doubt == 0 { // otherwise the fold has kept rows that a later artifact may remove
+		confirmed.taken()
+	}
+	return nil
 }
 
 // deleteRevived deletes the fold's rows at the keys in d.revived.

@@ -122,6 +122,12 @@ func (x *settleRun) merge(ctx context.Context, fetched Manifest, remote store.Sn
 		return err
 	}
 	doubt, out := fetched.Owed.Add(x.auditReasons, fetched.Cursor.Revision()), x.p.chunks(x.r)
+	confirmed, err := x.guardConfirmed(out, local, remote)
+	if err != nil {
+		return err
+	}
+	defer confirmed.end()
+
 	x.beginComparing(ctx, local, remote)
 	lacksEvicted := false
 	err = eachPair(ctx, x.p.scope, local, remote, &x.p.at, func(l, a *side, order int) error {
@@ -149,6 +155,7 @@ func (x *settleRun) merge(ctx context.Context, fetched Manifest, remote store.Sn
 	}
 	if missedUpTo(doubt) == 0 && x.allowed(fetched) { // the fold may have forgotten deletes meanwhile
 		x.out.Settled, x.out.Inherited = fetched.Cursor.Revision(), doubt.Why
+		confirmed.taken()
 		x.out.PurgeSeen = exporter.PurgeSeen
 	}
 	return nil

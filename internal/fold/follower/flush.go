@@ -116,6 +116,9 @@ func (f *Follower) apply(flush machine.Flush) (err error) {
 	if ops, err = layout.AppendComplete(ops, f.cfg.Store, flush.Cursor, auditBegins); err != nil {
 		return fmt.Errorf("read the store's records: %w", err)
 	}
+	if ops, err = f.appendSafety(ops, flush); err != nil {
+		return fmt.Errorf("read the store's records: %w", err)
+	}
 	ops = f.flush.stored.appendOps(ops, f.flush.want)
 	ops = f.appendTransient(ops, b.Updates, flush.Cursor)
 	if f.cfg.Deriver == nil {
@@ -147,6 +150,7 @@ func (f *Follower) apply(flush machine.Flush) (err error) {
 // noteCommit updates what the follower derives from the committed updates.
 func (f *Follower) noteCommit(flush machine.Flush) {
 	f.notes.committed()
+	f.safetyCommitted(flush)
 	newest := f.newestRow.Load()
 	for _, b := range f.flush.batches {
 		for i := range b.Updates {

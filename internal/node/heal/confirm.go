@@ -49,6 +49,7 @@ func DoubtOf(s store.Store) (Doubt, error) {
 const marksAtOnce = 10_000
 
 // ClearDoubt removes the pending audit and the marks of unconfirmed rows from a copy of a store. It changes no row.
+// It records the confirmation, so that a node keeps a safety copy before it takes these rows.
 func ClearDoubt(ctx context.Context, s store.Store) (err error) {
 	snap, err := s.Snapshot()
 	if err != nil {
@@ -76,6 +77,16 @@ func ClearDoubt(ctx context.Context, s store.Store) (err error) {
 	for _, name := range doubts {
 		batch.Ops = append(batch.Ops, store.Op{Key: store.MetaKey(name), Delete: true})
 	}
+
+	received, err := layout.ReadReceived(snap)
+	if err != nil {
+		return err
+	}
+	confirmation := layout.Confirmation{Revision: s.Cursor().Revision(), CompleteTo: received.CompleteTo}
+	if received.MissedTo == 0 {
+		confirmation.CompleteTo = received.Settled
+	}
+	batch.Ops = append(batch.Ops, confirmation.Op())
 	return s.Apply(ctx, &batch, s.Cursor())
 }
 

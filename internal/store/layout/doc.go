@@ -47,7 +47,8 @@
 //	rowcodec    rejected, and each table's count. and secret.
 //	migrate     each table's schema., fields., owned. and earlier.
 //	index       index., for each index that is built, and for the rules that each table's rows have passed
-//	layout      complete, index.(erasing), and until a start has ended, index.(adopted) and each table's checkpoints
+//	layout      complete, confirmed, index.(erasing), and until a start has ended, index.(adopted) and each table's
+//	            checkpoints
 //	groups      index.(groups), which lists the indexes that a row file should have
 //	journal     journal, which counts the commits
 //	projection  projection, takeover, incomplete, origin

@@ -42,6 +42,8 @@ const (
 	ScratchPattern = "fold-repair-*.tmp"
 	// AsideFolder holds the last damaged store. It is inside the directory, since that may be a mount point.
 	AsideFolder = "damaged-store"
+	// SafetyFolder holds the store as it was before the last recovery; see package safety.
+	SafetyFolder = "safety-copy"
 
 	// OverlapPrefix and a number name the folder with the store of an overlapping process.
 	OverlapPrefix = "overlap-"
@@ -117,6 +119,7 @@ var files = []file{
 
 	// These belong to the directory or to a process, not to the store.
 	named(AsideFolder, stays),
+	matching(SafetyFolder+`(\.old|\.new-.*|\.removed-.*)?`, stays),
 	matching(OverlapPrefix+`\d+`, stays),
 	named(RemovedFolder, stays),
 	named(OverlapLock, stays),

@@ -71,6 +71,7 @@ func TestFormatOfFileNames(t *testing.T) {
 		"download":        layout.DownloadFolder,
 		"progress.json":   layout.ProgressFile,
 		"damaged-store":   layout.AsideFolder,
+		"safety-copy":     layout.SafetyFolder,
 		"overlap-":        layout.OverlapPrefix,
 		"overlap-removed": layout.RemovedFolder,
 		"overlap.lock":    layout.OverlapLock,

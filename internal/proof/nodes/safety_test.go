@@ -1,0 +1,486 @@
+package nodes
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/typedfold/fold"
+	"github.com/typedfold/fold/internal/node/heal"
+	"github.com/typedfold/fold/internal/store/layout"
+	"github.com/typedfold/fold/internal/store/safety"
+	"github.com/typedfold/fold/internal/testkit"
+	ownedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1"
+	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
+	"github.com/typedfold/fold/internal/testkit/nodetest"
+	"github.com/typedfold/fold/internal/testkit/ondisk"
+	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/artifact"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/kv/kvtest"
+	"github.com/typedfold/fold/runtime/protocol"
+	"github.com/typedfold/fold/runtime/repair"
+	"github.com/typedfold/fold/runtime/store"
+	"github.com/typedfold/fold/runtime/store/pebblestore"
+)
+
+// The sleeps in this file are in synctest bubbles. The table of items has a secret.
+
+// write writes a row, a moment after the last one.
+func (w *itemWorld) write(id, stamp string) {
+	time.Sleep(time.Second)
+	w.put(id, stamp)
+}
+
+func (w *itemWorld) purge(id string) {
+	time.Sleep(time.Second)
+	testkit.Value(w.Delete(w.t.Context(), "item.g."+id, kv.DeleteOptions{Purge: true}))
+}
+
+// permit does what fold adopt-log does for a node that is at a position of the earlier log.
+func (w *itemWorld) permit(from kv.LogInfo) {
+	to := w.Bounds()
+	testkit.Must(w.t, repair.Permit{
+		FromLog: from.Created.UnixNano(), FromRevision: from.Last, ToLog: to.Created.UnixNano(), ToRevision: to.Last,
+	}.Write(w.dir))
+}
+
+// refill re-creates the bucket with some rows, and permits the node to adopt it.
+func (w *itemWorld) refill(rows stampsByID) {
+	time.Sleep(time.Minute)
+	from := w.Bounds()
+	w.Recreate()
+	for id, stamp := range rows {
+		w.write(id, stamp)
+	}
+	w.permit(from)
+	time.Sleep(time.Minute)
+}
+
+// loseRow returns a node that a permit has cost the row b, whose stamp is "only-copy".
+func (w *itemWorld) loseRow(opts ...fold.Option) *itemDB {
+	w.write("a", "one")
+	w.write("b", "only-copy")
+	db := w.open(append(opts, nodetest.NoBallast)...)
+	w.refill(stampsByID{"a": "one"})
+	w.wantCopy(db, safety.Changes{Removed: 1}, "a", "b")
+	return db
+}
+
+// wantCopy checks the counts of a node's safety copy, and the IDs of its rows.
+func (w *itemWorld) wantCopy(db *itemDB, want safety.Changes, ids ...string) *runtime.SafetyCopyStatus {
+	w.t.Helper()
+	c := db.Status().SafetyCopy
+	if c == nil || c.Pending || c.Error != "" || c.Bytes == 0 {
+		w.t.Fatalf("got the safety copy %+v, want a finished one", c)
+	}
+	if got := (safety.Changes{Removed: c.Removed, Changed: c.Changed, Added: c.Added}); got != want {
+		w.t.Errorf("got the changes %+v, want %+v", got, want)
+	}
+
+	s := testkit.Value(pebblestore.Kind().Open(c.Path))
+	defer func() { testkit.Must(w.t, s.Close()) }()
+	var got []string
+	testkit.Must(w.t, store.EachRow(w.t.Context(), s, kv.AllKeys(), func(key string, _ store.Record) (bool, error) {
+		got = append(got, strings.TrimPrefix(key, "item.g."))
+		return true, nil
+	}))
+	if fmt.Sprint(got) != fmt.Sprint(ids) {
+		w.t.Errorf("the safety copy has the rows %v, want %v", got, ids)
+	}
+	return c
+}
+
+func wantNoCopy(t *testing.T, n *fold.Node) {
+	t.Helper()
+	s := n.Status()
+	left := testkit.Value(filepath.Glob(filepath.Join(s.Store.Path, layout.SafetyFolder+"*")))
+	if s.SafetyCopy != nil || len(left) > 0 {
+		t.Errorf("got the safety copy %+v and the folders %v, want none", s.SafetyCopy, left)
+	}
+}
+
+func (w *itemWorld) wantServed(db *itemDB, want stampsByID) {
+	w.t.Helper()
+	if got := w.served(db); !maps.Equal(got, want) {
+		w.t.Errorf("the node serves %v, want %v", got, want)
+	}
+}
+
+func TestAPermitKeepsASafetyCopy(t *testing.T) {
+	for _, atStart := range []bool{false, true} {
+		inItemWorld(t, kvtest.Options{}, func(t *testing.T, w *itemWorld) {
+			for _, id := range []string{"same", "changed", "deleted", "lost"} {
+				w.write(id, id)
+			}
+			w.Remove("item.g.deleted")
+
+			log := testkit.NewLog(t, "the node")
+			opts := []fold.Option{nodetest.NoBallast, fold.Logger(slog.New(slog.NewTextHandler(log, nil)))}
+			db := w.open(opts...)
+			if atStart {
+				testkit.Must(t, db.Close())
+			}
+			staler := stampsByID{"same": "same", "changed": "older", "deleted": "deleted"}
+			w.refill(staler)
+			if atStart {
+				db = w.open(opts...)
+			}
+			time.Sleep(time.Minute) // in which the node erases the secrets that it has removed
+
+			w.wantServed(db, staler)
+			c := w.wantCopy(db, safety.Changes{Removed: 1, Changed: 1, Added: 1}, "changed", "lost", "same")
+			if !c.Further || c.Cause != "permit" {
+				t.Errorf("got %+v, want the copy of a permit, with a warning", c)
+			}
+			for _, part := range []string{`WARN msg="fold: this node appears to have had`, c.Path, "removed_rows=1"} {
+				if !strings.Contains(log.String(), part) {
+					t.Errorf("the log lacks %q", part)
+				}
+			}
+		})
+	}
+}
+
+func TestOnlyAPermitThatChangesRowsReplacesTheSafetyCopy(t *testing.T) {
+	inItemWorld(t, kvtest.Options{}, func(t *testing.T, w *itemWorld) {
+		w.write("a", "one")
+		w.write("b", "two")
+		db := w.open(nodetest.NoBallast)
+
+		w.refill(stampsByID{"a": "one", "b": "two"})
+		wantNoCopy(t, db.Node)
+
+		w.refill(stampsByID{"a": "one"})
+		w.refill(stampsByID{"a": "one"})
+		w.wantCopy(db, safety.Changes{Removed: 1}, "a", "b")
+
+		w.refill(stampsByID{"a": "other"})
+		c := w.wantCopy(db, safety.Changes{Changed: 1}, "a")
+		if got := testkit.Value(filepath.Glob(c.Path + "*")); len(got) != 1 {
+			t.Errorf("got the folders %v, want one", got)
+		}
+	})
+}
+
+// withoutReloads is a bucket that opens no watch from its start.
+type withoutReloads struct{ *kvtest.Log }
+
+func (l withoutReloads) Open(ctx context.Context, req kv.OpenRequest) (kv.Watch, error) {
+	if req.After.IsNone() {
+		return nil, errors.New("no consumer")
+	}
+	return l.Log.Open(ctx, req)
+}
+
+func TestAnInterruptedAdoptionKeepsTheFirstSafetyCopy(t *testing.T) {
+	inItemWorld(t, kvtest.Options{}, func(t *testing.T, w *itemWorld) {
+		w.write("a", "one")
+		w.write("b", "two")
+		testkit.Must(t, w.open(nodetest.NoBallast).Close())
+		w.refill(stampsByID{"a": "other"})
+
+		// The node removes row b, but can't load the new log.
+		db := w.open(nodetest.NoBallast, onBucket(withoutReloads{w.Log}))
+		time.Sleep(time.Minute)
+		w.wantServed(db, stampsByID{"a": "one"})
+		if c := db.Status().SafetyCopy; c == nil || !c.Pending {
+			t.Errorf("got the safety copy %+v, want a pending one", c)
+		}
+		testkit.Must(t, db.Close())
+
+		db = w.open(nodetest.NoBallast)
+		time.Sleep(time.Minute)
+		w.wantCopy(db, safety.Changes{Removed: 1, Changed: 1}, "a", "b")
+	})
+}
+
+func TestAFailedSafetyCopyDoesNotBlockTheRecovery(t *testing.T) {
+	inItemWorld(t, kvtest.Options{}, func(t *testing.T, w *itemWorld) {
+		w.write("a", "one")
+		db := w.open(nodetest.NoBallast)
+		testkit.Must(t, os.WriteFile(filepath.Join(w.dir, layout.SafetyFolder), nil, 0o600))
+
+		w.refill(stampsByID{"b": "two"})
+		w.wantServed(db, stampsByID{"b": "two"})
+		if c := db.Status().SafetyCopy; c == nil || c.Path != "" || !strings.Contains(c.Error, "no safety copy") {
+			t.Errorf("got the safety copy %+v, want only an error", c)
+		}
+		if left := testkit.Value(filepath.Glob(filepath.Join(w.dir, layout.SafetyFolder+".*"))); len(left) > 0 {
+			t.Errorf("got the folders %v, want none", left)
+		}
+	})
+}
+
+func TestASafetyCopyGoesAfterSevenDays(t *testing.T) {
+	inItemWorld(t, kvtest.Options{}, func(t *testing.T, w *itemWorld) {
+		db := w.loseRow()
+		expires := db.Status().SafetyCopy.Created.Add(7 * 24 * time.Hour)
+		testkit.Must(t, db.Close())
+
+		time.Sleep(time.Until(expires) - time.Minute)
+		db = w.open(nodetest.NoBallast)
+		time.Sleep(time.Second)
+		w.wantCopy(db, safety.Changes{Removed: 1}, "a", "b")
+
+		time.Sleep(2 * time.Minute)
+		wantNoCopy(t, db.Node)
+	})
+}
+
+func TestAPurgeRemovesTheSafetyCopy(t *testing.T) {
+	for name, c := range map[string]struct {
+		away, removes bool
+		change        func(*itemWorld)
+	}{
+		"a purge":                     {removes: true, change: func(w *itemWorld) { w.purge("a") }},
+		"a purge of the row it keeps": {removes: true, change: func(w *itemWorld) { w.purge("b") }},
+		"a purge while away":          {away: true, removes: true, change: func(w *itemWorld) { w.purge("b") }},
+		"a purge that a write hides": {away: true, removes: true, change: func(w *itemWorld) {
+			w.purge("a")
+			w.write("a", "new")
+		}},
+		"a purge whose marker is gone": {away: true, removes: true, change: func(w *itemWorld) {
+			w.write("c", "first")
+			w.purge("a")
+			w.PurgeMarkers()
+			w.write("d", "last")
+		}},
+		"a write":            {change: func(w *itemWorld) { w.write("a", "new") }},
+		"a delete":           {change: func(w *itemWorld) { w.Remove("item.g.a") }},
+		"a write while away": {away: true, change: func(w *itemWorld) { w.write("a", "new") }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inItemWorld(t, kvtest.Options{}, func(t *testing.T, w *itemWorld) {
+				db := w.loseRow()
+				if c.away {
+					testkit.Must(t, db.Close())
+				}
+				c.change(w)
+				if c.away {
+					db = w.open(nodetest.NoBallast, func(c *fold.Config) { c.Repair.AuditEvery = time.Minute })
+				}
+				time.Sleep(2 * time.Minute)
+
+				if !c.removes {
+					w.wantCopy(db, safety.Changes{Removed: 1}, "a", "b")
+					return
+				}
+				wantNoCopy(t, db.Node)
+				if files := ondisk.Holding(t, w.dir, "only-copy"); len(files) > 0 {
+					t.Errorf("the files %v have the removed secret, want none", files)
+				}
+			})
+		})
+	}
+}
+
+func TestASafetyCopyLacksAValueThatWasPurgedBefore(t *testing.T) {
+	inItemWorld(t, kvtest.Options{}, func(t *testing.T, w *itemWorld) {
+		w.write("a", "one")
+		w.write("b", "purged-secret")
+		db := w.open(nodetest.NoBallast)
+		w.purge("b")
+		time.Sleep(time.Second / 2) // the erasure begins later
+		testkit.Must(t, db.Close())
+
+		w.refill(stampsByID{"a": "other"})
+		db = w.open(nodetest.NoBallast)
+		time.Sleep(time.Minute)
+		w.wantCopy(db, safety.Changes{Changed: 1}, "a")
+		if files := ondisk.Holding(t, w.dir, "purged-secret"); len(files) > 0 {
+			t.Errorf("the files %v have the purged value, want none", files)
+		}
+	})
+}
+
+func TestAPurgeInABackupLeavesTheSafetyCopy(t *testing.T) {
+	inItemWorld(t, kvtest.Options{}, func(t *testing.T, w *itemWorld) {
+		w.write("a", "one")
+		w.purge("old")
+		backup := w.Bounds().Last
+		w.write("b", "two")
+		db := w.open(nodetest.NoBallast)
+
+		from := w.Bounds()
+		w.Rewind(backup)
+		w.permit(from)
+		time.Sleep(time.Minute)
+		w.wantCopy(db, safety.Changes{Removed: 1}, "a", "b")
+	})
+}
+
+func TestTheEndOfASessionLeavesTheSafetyCopy(t *testing.T) {
+	inItemWorld(t, kvtest.Options{}, func(t *testing.T, w *itemWorld) {
+		w.Log = kvtest.NewLog(kvtest.Options{Bucket: "tunnels"})
+		w.Set("note.lasting", "{}")
+		opts := []fold.Option{onBucket(w.Log), nodetest.NoBallast, nodetest.Log(t), withoutSocket}
+		db := testkit.Value(fold.Open(t.Context(), nil, w.dir, ownedv1fold.Tunnels, opts...))
+		defer func() { testkit.Must(t, db.Close()) }()
+		w.refill(stampsByID{"of-no-table": "x"})
+
+		session := testkit.Value(db.StartSession(time.Minute, nil))
+		time.Sleep(time.Second)
+		for _, id := range []string{"deleted", "purged-by-the-server"} {
+			testkit.Value(db.With(session).Note.Put(t.Context(), &ownedv1.Note{Id: id}))
+		}
+		w.WriteMarker("note.purged-by-the-server", protocol.MarkerPurge)
+		time.Sleep(time.Second)
+		testkit.Must(t, session.Close(t.Context()))
+		time.Sleep(2 * time.Minute)
+		if db.Status().SafetyCopy == nil {
+			t.Fatal("got no safety copy after the end of a session, want one")
+		}
+
+		testkit.Must(t, db.Tables.Note.Delete(t.Context(), ownedv1fold.NoteKey{ID: "lasting"}, fold.Purge()))
+		time.Sleep(time.Second)
+		wantNoCopy(t, db.Node)
+	})
+}
+
+func withoutSocket(c *fold.Config) { c.HTTP.NoSocket = true }
+
+const shortMaxAge = 5 * time.Minute
+
+// evicting is a bucket with a max age, and a folder of artifacts for its nodes.
+type evicting struct {
+	*itemWorld
+	shelf string
+}
+
+func onEvicting(t *testing.T, test func(*testing.T, *evicting)) {
+	inItemWorld(t, kvtest.Options{Limits: kvtest.Limits{MaxAge: shortMaxAge}}, func(t *testing.T, w *itemWorld) {
+		test(t, &evicting{itemWorld: w, shelf: t.TempDir()})
+	})
+}
+
+func (w *evicting) start(dir string) *itemDB {
+	w.dir = dir
+	return w.open(nodetest.NoBallast, func(c *fold.Config) {
+		c.Repair.Mode = repair.Continue
+		c.Repair.Source = &artifact.LocalSource{
+			Dir: w.shelf, Scratch: w.t.TempDir(), Artifact: artifact.Options{Kinds: []store.Kind{pebblestore.Kind()}},
+		}
+	})
+}
+
+// stop closes a node once it has read all writes.
+func (w *evicting) stop(db *itemDB) {
+	time.Sleep(time.Second)
+	testkit.Must(w.t, db.Close())
+}
+
+// publish makes a node's rows the only artifact, after edit has changed a copy of its store.
+func (w *evicting) publish(db *itemDB, edit func(store.Store) error) {
+	ctx, export := w.t.Context(), filepath.Join(w.t.TempDir(), "export")
+	testkit.Value(db.Export(ctx, export))
+	data := filepath.Join(export, artifact.DataName)
+	s := testkit.Value(pebblestore.Open(data, pebblestore.Options{BallastBytes: -1}))
+	defer func() { testkit.Must(w.t, s.Close()) }()
+	testkit.Must(w.t, edit(s))
+
+	for _, old := range testkit.Value(filepath.Glob(filepath.Join(w.shelf, "*"))) {
+		testkit.Must(w.t, os.RemoveAll(old))
+	}
+	published := filepath.Join(w.shelf, fmt.Sprint(time.Now().Unix()))
+	testkit.Value(artifact.Export(ctx, s, published, artifact.ExportOptions{}))
+}
+
+func unchanged(store.Store) error { return nil }
+
+func TestAConfirmationKeepsASafetyCopy(t *testing.T) {
+	confirm := func(s store.Store) error { return heal.ClearDoubt(context.Background(), s) }
+	confirmAsEarlierReleases := func(s store.Store) error {
+		testkit.Check(confirm(s))
+		return s.Apply(context.Background(), &store.Batch{Ops: []store.Op{layout.Confirmation{}.Op()}}, s.Cursor())
+	}
+
+	for _, confirm := range []func(store.Store) error{confirm, confirmAsEarlierReleases} {
+		onEvicting(t, func(t *testing.T, w *evicting) {
+			stalerDir, furtherDir, downDir := t.TempDir(), t.TempDir(), t.TempDir()
+			for _, id := range []string{"changed", "deleted", "same"} {
+				w.write(id, id)
+			}
+			staler, further, down := w.start(stalerDir), w.start(furtherDir), w.start(downDir)
+			w.stop(staler)
+			w.write("changed", "newer")
+			w.write("new", "new")
+			w.Remove("item.g.deleted")
+			w.stop(further)
+			w.stop(down)
+			w.write("missed", "by all")
+			time.Sleep(2 * shortMaxAge)
+			w.write("last", "last")
+
+			staler, further = w.start(stalerDir), w.start(furtherDir)
+			time.Sleep(time.Minute)
+			w.publish(staler, confirm)
+			time.Sleep(2 * time.Minute)
+
+			wantNoCopy(t, staler.Node)
+			c := w.wantCopy(further, safety.Changes{Removed: 1, Added: 1}, "changed", "last", "new", "same")
+			if !c.Further || c.Cause != "confirmation" {
+				t.Errorf("got %+v, want the copy of a confirmation, with a warning", c)
+			}
+
+			// A node that was down gets the confirmed rows from a peer's own artifact.
+			w.publish(staler, unchanged)
+			down = w.start(downDir)
+			time.Sleep(time.Minute)
+			w.wantCopy(down, safety.Changes{Removed: 1, Added: 1}, "changed", "new", "same")
+
+			// A later repair from a healthy peer has nothing to do with the confirmation.
+			w.stop(staler)
+			w.Remove("item.g.same")
+			time.Sleep(2 * shortMaxAge)
+			w.write("last", "again")
+			time.Sleep(time.Second)
+			w.publish(down, unchanged)
+			staler = w.start(stalerDir)
+			time.Sleep(time.Minute)
+			w.wantServed(staler, w.served(down))
+			wantNoCopy(t, staler.Node)
+		})
+	}
+}
+
+func TestARepairFromAPeerKeepsNoSafetyCopy(t *testing.T) {
+	onEvicting(t, func(t *testing.T, w *evicting) {
+		firstDir, secondDir := t.TempDir(), t.TempDir()
+		w.write("a", "a")
+		w.write("b", "b")
+		first, second := w.start(firstDir), w.start(secondDir)
+
+		// The first node has a doubt, which the second ends.
+		w.stop(first)
+		w.Remove("item.g.a")
+		time.Sleep(2 * shortMaxAge)
+		first = w.start(firstDir)
+		time.Sleep(time.Minute)
+		w.write("c", "c")
+		time.Sleep(time.Second)
+		w.publish(second, unchanged)
+		time.Sleep(2 * time.Minute)
+		w.wantServed(first, stampsByID{"b": "b", "c": "c"})
+		wantNoCopy(t, first.Node)
+
+		// Its artifact must not look like a confirmed one.
+		w.stop(second)
+		w.Remove("item.g.b")
+		time.Sleep(2 * shortMaxAge)
+		w.write("d", "d")
+		time.Sleep(time.Second)
+		w.publish(first, unchanged)
+		second = w.start(secondDir)
+		time.Sleep(time.Minute)
+		w.wantServed(second, stampsByID{"c": "c", "d": "d"})
+		wantNoCopy(t, second.Node)
+	})
+}

@@ -1,0 +1,209 @@
+// Package safety keeps a copy of a store from before a recovery, so that an operator who has picked the wrong node can
+// take rows back. A recovery is an adoption that a permit allows, or the restore of rows that an operator has
+// confirmed.
+//
+// The copy is an export of the store, made of hard links, with one more file for its [Note]. It is in the directory
+// that the program has named, so the processes of an overlapping restart share it:
+//
+//	safety-copy            the copy
+//	safety-copy.old        the one before it, until it is known that the recovery has changed a row
+//	safety-copy.new-*      a copy that is being made
+//	safety-copy.removed-*  a copy that is being removed
+//
+// A folder gets or loses the first two names only by a rename, so a crash leaves no partial copy under them.
+package safety
+
+import (
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/typedfold/fold/internal/store/layout"
+	"github.com/typedfold/fold/internal/sys/disk"
+	"github.com/typedfold/fold/internal/sys/owner"
+)
+
+// Lifetime is how long a copy is kept.
+const Lifetime = 7 * 24 * time.Hour
+
+// The causes of a copy.
+const (
+	CausePermit       = "permit"
+	CauseConfirmation = "confirmation"
+)
+
+const (
+	noteFile = "safety-copy.json"
+
+	oldSuffix     = ".old"
+	newSuffix     = ".new-"
+	removedSuffix = ".removed-"
+)
+
+// Changes counts the rows that a recovery has changed, apart from those of sessions.
+type Changes struct {
+	Removed uint64 `json:"removed"`
+	Changed uint64 `json:"changed"`
+	// Added counts the new rows that may undo a delete which the node had applied.
+	Added uint64 `json:"added"`
+}
+
+// None reports whether no row has changed.
+func (c Changes) None() bool { return c == Changes{} }
+
+// Note describes a copy.
+type Note struct {
+	Cause string `json:"cause"`
+	// Recovery is the same for each attempt at one recovery.
+	Recovery string    `json:"recovery"`
+	Created  time.Time `json:"created"`
+	// LogWritten is the server time of the log's last message when the copy was made. Only a later purge removes it.
+	LogWritten int64 `json:"log_written,string"`
+
+	// Pending is true until the node has loaded the log that it has adopted, and has compared that with the copy.
+	Pending bool `json:"pending,omitempty"`
+	// LogChanged is true if the bucket was re-created or restored, and false if the node's cursor had expired.
+	LogChanged bool `json:"log_changed,omitempty"`
+	// UsedWritten is the server time of the last message of the store that the operator has used, or 0 if unknown.
+	UsedWritten int64 `json:"used_written,string,omitempty"`
+
+	Changes
+	// Further is true if the node had later changes than the store that the operator has used.
+	Further bool `json:"further,omitempty"`
+}
+
+// Copy is a safety copy on disk.
+type Copy struct {
+	Note
+	Path string
+	// Bytes is the size of its files. The store shares most of them at first.
+	Bytes uint64
+}
+
+// Expires returns when the copy is removed at the latest.
+func (c *Copy) Expires() time.Time { return c.Created.Add(Lifetime) }
+
+// Read returns the safety copy of the store in a directory, or nil if it has none.
+func Read(storeDir string) *Copy { return read(pathOf(storeDir)) }
+
+// pathOf returns where the copy of the store in a directory belongs.
+func pathOf(storeDir string) string {
+	if abs, err := filepath.Abs(storeDir); err == nil {
+		storeDir = abs
+	}
+
+	parent := filepath.Dir(storeDir)
+	if strings.HasPrefix(filepath.Base(storeDir), layout.OverlapPrefix) {
+		if _, err := os.Stat(filepath.Join(parent, layout.OverlapLock)); err == nil {
+			storeDir = parent
+		}
+	}
+	return filepath.Join(storeDir, layout.SafetyFolder)
+}
+
+// read returns the copy at path, or nil. A folder without a note is not the node's, and is left alone.
+func read(path string) *Copy {
+	file := filepath.Join(path, noteFile)
+	info, err := os.Stat(file)
+	if err != nil {
+		return nil
+	}
+
+	c := &Copy{Path: path}
+	text, err := os.ReadFile(file)
+	if err != nil || json.Unmarshal(text, &c.Note) != nil {
+		c.Note = Note{Created: info.ModTime()} // so that it still expires, and any purge removes it
+	}
+
+	entries, _ := os.ReadDir(path) // the size is only shown
+	for _, e := range entries {
+		if info, err := e.Info(); err == nil {
+			c.Bytes += uint64(info.Size())
+		}
+	}
+	return c
+}
+
+// writeNote replaces the note of the copy at path, atomically and durably.
+func writeNote(path string, n Note) error {
+	text, err := json.Marshal(n)
+	if err != nil {
+		return err
+	}
+
+	temporary := filepath.Join(path, noteFile+".tmp")
+	f, err := os.OpenFile(temporary, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+	owner.Inherit(temporary)
+
+	_, err = f.Write(text)
+	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
+		return err
+	}
+	return rename(temporary, filepath.Join(path, noteFile))
+}
+
+// rename is a durable os.Rename within one folder.
+func rename(from, to string) error {
+	if err := os.Rename(from, to); err != nil {
+		return err
+	}
+
+	dir, err := os.Open(filepath.Dir(to))
+	if err != nil {
+		return err
+	}
+	return errors.Join(disk.SyncFolder(dir), dir.Close())
+}
+
+// discard renames the folder path+suffix, if it exists, so that it is removed in the background.
+func discard(path, suffix string) error {
+	err := rename(path+suffix, path+removedSuffix+rand.Text())
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
+}
+
+// discardAll discards the copy at path and the one before it, which would otherwise take its place.
+func discardAll(path string) error {
+	if err := discard(path, oldSuffix); err != nil {
+		return err
+	}
+	return discard(path, "")
+}
+
+// settle decides the fate of the copy before the one at path. It comes back if there is none, and goes once that one
+// is known to be needed.
+func settle(path string) error {
+	if read(path+oldSuffix) == nil {
+		return nil
+	}
+
+	switch c := read(path); {
+	case c == nil:
+		return rename(path+oldSuffix, path)
+	case !c.Pending:
+		return discard(path, oldSuffix)
+	}
+	return nil
+}
+
+// leftovers returns the partial and the discarded copies beside path.
+func leftovers(path string) (all []string) {
+	dir, name := filepath.Split(path)
+	entries, _ := os.ReadDir(dir) // the store reports a directory that can't be read
+	for _, e := range entries {
+		if strings.HasPrefix(e.Name(), name+newSuffix) || strings.HasPrefix(e.Name(), name+removedSuffix) {
+			all = append(all, filepath.Join(dir, e.Name()))
+		}
+	}
+	return all
+}

@@ -1,0 +1,225 @@
+package safety
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/typedfold/fold/internal/capability"
+	"github.com/typedfold/fold/internal/fold/task"
+	"github.com/typedfold/fold/internal/sys/disk"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+const (
+	// checkEvery is how often the age of a copy and the free space are checked. Without a copy there is no timer.
+	checkEvery = 5 * time.Second
+	// compareRetry is the pause after a comparison has failed. Each one reads both stores.
+	compareRetry = 10 * time.Minute
+	// scarceBytes is the free space below which even a small copy goes.
+	scarceBytes = 512 << 20
+)
+
+// Why a copy is removed.
+const (
+	whyExpired = "it is seven days old"
+	whyDiskLow = "the disk is low"
+	whyPurged  = "it may hold a purged value"
+)
+
+// Purged removes the copies from before a purge, whose marker has a server time. Call it before the purge is committed,
+// so that no crash leaves the value in a copy.
+func (k *Keeper) Purged(written int64) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+
+	k.purge(written)
+}
+
+// MayHavePurged is Purged for a change of a secret that may hide a purge. It ignores the changes of a recovery itself.
+func (k *Keeper) MayHavePurged(written int64) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+
+	if c := k.current.Load(); c != nil && !c.Pending && !k.recovering && !k.confirming {
+		k.purge(written)
+	}
+}
+
+func (k *Keeper) purge(written int64) {
+	k.purged = max(k.purged, written)
+	k.removePurged()
+	k.wake.Notify()
+}
+
+// removePurged discards the copies from before k.purged. The caller holds mu.
+func (k *Keeper) removePurged() {
+	isPurged := func(c *Copy) bool { return c != nil && k.purged > c.LogWritten }
+
+	if c := read(k.path); isPurged(c) {
+		k.remove(c, whyPurged)
+	} else if isPurged(read(k.path + oldSuffix)) {
+		k.refresh(discard(k.path, oldSuffix))
+	}
+
+	if c := k.current.Load(); !isPurged(c) { // or else the removal has failed, and the task tries again
+		k.purged = 0
+	}
+}
+
+// remove discards the copy. The caller holds mu.
+func (k *Keeper) remove(c *Copy, why string) {
+	err := discardAll(k.path)
+	k.refresh(err)
+	if err != nil {
+		return
+	}
+
+	log := k.Log.Warn
+	if why == whyExpired {
+		log = k.Log.Info
+	}
+	log("fold: removed the safety copy", "path", c.Path, "bytes", c.Bytes, "why", why)
+}
+
+// AddTo adds the task that compares and removes copies. caughtUp reports whether the store has all rows of its log.
+func (k *Keeper) AddTo(g *task.Group, caughtUp func() bool) {
+	if k.path == "" {
+		return
+	}
+
+	do := func(ctx context.Context) (task.Next, error) {
+		if again := k.maintain(ctx, caughtUp); again {
+			return task.After(checkEvery), nil
+		}
+		return task.Next{}, nil
+	}
+	g.Add(task.Task{Name: "maintain safety copy", Do: do, Wake: []*task.Signal{&k.wake, &g.Changed}})
+}
+
+// maintain does what is due, and reports whether there may be more to do later.
+func (k *Keeper) maintain(ctx context.Context, caughtUp func() bool) (again bool) {
+	if k.HasCopy() {
+		k.check(caughtUp)
+	}
+	if c := k.current.Load(); c != nil && c.Pending && !time.Now().Before(k.compareAt) {
+		if err := k.conclude(ctx, c, caughtUp); err != nil && ctx.Err() == nil && !errors.Is(err, store.ErrLocked) {
+			k.compareAt = time.Now().Add(compareRetry)
+			k.fail("fold: can't compare the safety copy with the store; retrying",
+				fmt.Errorf("compare the safety copy with the store: %w", err))
+		}
+	}
+	return !k.removeLeftovers() || k.HasCopy()
+}
+
+// check removes the copy if its time has come. It reads the disk, since an operator or an overlapping process may have
+// changed that.
+func (k *Keeper) check(caughtUp func() bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+
+	k.recovering = k.recovering && (k.confirming || !caughtUp())
+	k.refresh(nil)
+	k.removePurged()
+
+	switch c := k.current.Load(); {
+	case c == nil:
+	case !time.Now().Before(c.Expires()):
+		k.remove(c, whyExpired)
+	case k.needsRoom(c):
+		k.remove(c, whyDiskLow)
+	}
+}
+
+// needsRoom reports whether the store needs the disk space of the copy.
+func (k *Keeper) needsRoom(c *Copy) bool {
+	if room := capability.Of(k.Store).Room; room != nil && errors.Is(room(0), store.ErrDiskFull) {
+		return true
+	}
+
+	free, total := disk.Space(c.Path)
+	return k.DiskLow(free, total) && worthRemoving(c.Bytes, free)
+}
+
+// worthRemoving reports whether the removal of a copy helps a disk that is low. A large disk is low with many gigabytes
+// free, and a small copy makes no difference there.
+func worthRemoving(size, free uint64) bool { return free < scarceBytes || size >= free/100 }
+
+// conclude compares a pending copy with a store that has caught up. It keeps the copy only if they differ.
+func (k *Keeper) conclude(ctx context.Context, c *Copy, caughtUp func() bool) error {
+	if !caughtUp() {
+		return nil
+	}
+	d, err := k.compare(ctx, c)
+	if err != nil {
+		return err
+	}
+
+	k.mu.Lock()
+	defer k.mu.Unlock()
+
+	// Another recovery may have begun, which relies on this copy.
+	now := read(k.path)
+	if now == nil || !now.Pending || now.Recovery != c.Recovery || k.confirming || !caughtUp() {
+		return nil
+	}
+
+	k.failure.Store(nil)
+	if d.None() {
+		k.refresh(discard(k.path, ""))
+		return nil
+	}
+
+	now.Pending = false
+	now.Changes = d.Changes
+	now.Further = now.LogChanged && d.further(now.UsedWritten)
+	if err := writeNote(k.path, now.Note); err != nil {
+		return err
+	}
+	k.announce(now)
+	k.refresh(nil)
+	return nil
+}
+
+func (k *Keeper) compare(ctx context.Context, c *Copy) (d difference, err error) {
+	before, err := k.Store.Kind().Open(c.Path)
+	if err != nil {
+		return d, err
+	}
+	defer func() { err = errors.Join(err, before.Close()) }()
+
+	after, err := k.Store.Snapshot()
+	if err != nil {
+		return d, err
+	}
+	defer func() { err = errors.Join(err, after.Close()) }()
+
+	return compare(ctx, before, after, k.OfSession)
+}
+
+// removeLeftovers removes the partial and the discarded copies, and reports whether none is left.
+func (k *Keeper) removeLeftovers() bool {
+	var folders []string
+	k.mu.Lock()
+	if k.untidy {
+		folders = leftovers(k.path)
+	}
+	k.untidy = false
+	k.mu.Unlock()
+
+	var err error
+	for _, folder := range folders { // without the lock, since a commit may be waiting for that
+		err = errors.Join(err, os.RemoveAll(folder))
+	}
+	if err == nil {
+		return true
+	}
+
+	k.fail("fold: can't remove a safety copy; retrying", fmt.Errorf("remove a safety copy: %w", err))
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.untidy = true
+	return false
+}

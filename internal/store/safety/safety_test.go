@@ -1,0 +1,171 @@
+package safety
+
+import (
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/typedfold/fold/internal/capability"
+	"github.com/typedfold/fold/internal/store/layout"
+	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// Package internal/proof/nodes tests the copy on whole nodes.
+
+// folderStore is a store of which the keeper needs only the directory.
+type folderStore struct {
+	store.Store
+	capability.Holder
+	dir string
+}
+
+func (s *folderStore) Info() store.Info { return store.Info{Path: s.dir} }
+
+func open(s *folderStore) *Keeper {
+	return Open(Config{Store: s, Log: slog.New(slog.DiscardHandler), DiskLow: func(_, _ uint64) bool { return false }})
+}
+
+func place(t *testing.T, dir, suffix string, n Note) {
+	path := filepath.Join(dir, layout.SafetyFolder+suffix)
+	n.Created = time.Now()
+	testkit.Must(t, os.Mkdir(path, 0o700))
+	testkit.Must(t, writeNote(path, n))
+}
+
+// wantFolders lets the keeper finish its work, and checks the recovery of each folder, in the order of their names.
+func wantFolders(t *testing.T, k *Keeper, want ...string) {
+	t.Helper()
+	k.maintain(t.Context(), func() bool { return false })
+
+	var got []string
+	for _, path := range testkit.Value(filepath.Glob(k.path + "*")) {
+		got = append(got, read(path).Recovery)
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("got the copies %q, want %q", got, want)
+	}
+}
+
+func TestFormatOfTheNote(t *testing.T) {
+	const released = `{"cause":"permit","recovery":"1 2 3","created":"2027-01-02T03:04:05Z","log_written":"4",` +
+		`"pending":true,"log_changed":true,"used_written":"5","removed":6,"changed":7,"added":8,"further":true}`
+	n := Note{
+		Cause: CausePermit, Recovery: "1 2 3", Created: time.Date(2027, 1, 2, 3, 4, 5, 0, time.UTC), LogWritten: 4,
+		Pending: true, LogChanged: true, UsedWritten: 5,
+		Changes: Changes{Removed: 6, Changed: 7, Added: 8}, Further: true,
+	}
+
+	dir := t.TempDir()
+	testkit.Must(t, writeNote(dir, n))
+	testkit.Released(t, "a safety copy's note", testkit.Value(os.ReadFile(dir+"/safety-copy.json")), released)
+	if got := read(dir).Note; got != n {
+		t.Errorf("read the note %+v, want %+v", got, n)
+	}
+}
+
+func TestAStartTidiesUpAfterACrash(t *testing.T) {
+	for name, c := range map[string]struct {
+		folders map[string]Note
+		want    []string
+	}{
+		"during the export":   {map[string]Note{"": {Recovery: "first"}, ".new-x": {}}, []string{"first"}},
+		"between the renames": {map[string]Note{".old": {Recovery: "first"}, ".new-x": {}}, []string{"first"}},
+		"during the adoption": {
+			map[string]Note{".old": {Recovery: "first"}, "": {Recovery: "second", Pending: true}},
+			[]string{"second", "first"},
+		},
+		"after the comparison": {map[string]Note{".old": {}, "": {Recovery: "second"}}, []string{"second"}},
+		"during a removal":     {map[string]Note{".removed-x": {}}, nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			for suffix, n := range c.folders {
+				place(t, dir, suffix, n)
+				if _, known := layout.HandlingOf(layout.SafetyFolder + suffix); !known {
+					t.Errorf("the table of files lacks the suffix %q", suffix)
+				}
+			}
+			wantFolders(t, open(&folderStore{dir: dir}), c.want...)
+		})
+	}
+}
+
+func TestAPurgeRemovesEachCopyFromBeforeIt(t *testing.T) {
+	dir := t.TempDir()
+	place(t, dir, oldSuffix, Note{Recovery: "first", LogWritten: 10})
+	place(t, dir, "", Note{Recovery: "second", LogWritten: 20, Pending: true})
+	k := open(&folderStore{dir: dir})
+
+	k.Purged(10)
+	k.MayHavePurged(30)
+	wantFolders(t, k, "second", "first")
+
+	k.Purged(20)
+	wantFolders(t, k, "second")
+
+	k.Purged(21)
+	wantFolders(t, k)
+}
+
+func TestACopyGoesWhenCommitsLackRoom(t *testing.T) {
+	s := &folderStore{dir: t.TempDir()}
+	place(t, s.dir, "", Note{Recovery: "first"})
+	k := open(s)
+	wantFolders(t, k, "first")
+
+	capability.Of(s).Room = func(uint64) error { return store.ErrDiskFull }
+	wantFolders(t, k)
+}
+
+func TestWorthRemoving(t *testing.T) {
+	for _, c := range []struct {
+		size, free uint64
+		want       bool
+	}{
+		{size: 1, free: 500 << 20, want: true},
+		{size: 1 << 20, free: 50 << 30},
+		{size: 1 << 30, free: 50 << 30, want: true},
+	} {
+		if got := worthRemoving(c.size, c.free); got != c.want {
+			t.Errorf("worthRemoving(%d, %d) = %t, want %t", c.size, c.free, got, c.want)
+		}
+	}
+}
+
+func TestOverlappingProcessesShareTheCopy(t *testing.T) {
+	home := t.TempDir()
+	place(t, home, "", Note{Recovery: "first"})
+	overlap := filepath.Join(home, layout.OverlapPrefix+"1")
+	if c := Read(overlap); c != nil {
+		t.Errorf("got the copy %+v for a store that only has such a name, want none", c)
+	}
+
+	testkit.Must(t, os.WriteFile(filepath.Join(home, layout.OverlapLock), nil, 0o600))
+	if c := Read(overlap); c == nil || c.Path != filepath.Join(home, layout.SafetyFolder) {
+		t.Errorf("got the copy %+v, want that in %s", c, home)
+	}
+}
+
+func TestFurther(t *testing.T) {
+	for name, c := range map[string]struct {
+		difference
+		used int64
+		want bool
+	}{
+		"a staler store":                {difference{lastWritten: 2}, 1, true},
+		"a newer store":                 {difference{lastWritten: 2, wentBack: true, writtenBack: true}, 3, false},
+		"a deliberate rollback":         {difference{lastWritten: 2, wentBack: true}, 2, false},
+		"written back from a staler":    {difference{lastWritten: 2, wentBack: true, writtenBack: true}, 2, true},
+		"only later writes":             {difference{lastWritten: 2, writtenBack: true}, 2, false},
+		"an unknown store, and a loss":  {difference{lastWritten: 2, wentBack: true}, 0, true},
+		"an unknown store, and no loss": {difference{lastWritten: 2}, 0, false},
+	} {
+		if got := c.further(c.used); got != c.want {
+			t.Errorf("%s: got %t, want %t", name, got, c.want)
+		}
+	}
+}

@@ -18,6 +18,7 @@ import (
 type diffFlags struct {
 	commonFlags
 	examples int
+	values   bool
 }
 
 // difference is the result of comparing two stores. A row is a key with its latest value and revision.
@@ -31,6 +32,9 @@ type difference struct {
 	OnlyB    uint64       `json:"only_b"`
 	Differ   uint64       `json:"differ"`
 	Examples []rowExample `json:"examples"`
+
+	// valuesOnly is true if rows with the same value are equal, whatever their revisions.
+	valuesOnly bool
 }
 
 type side struct {
@@ -52,10 +56,14 @@ func (p *program) diffVerb() *cobra.Command {
 	f := &diffFlags{}
 	c := p.verb("diff A B", "Compare two folds, or a fold and an artifact",
 		`Open two stores or artifacts read-only and compare their rows: each key with its latest value and revision,
-as the digest covers them. Exit with 1 if they differ.`, 2, &f.json, func(ctx context.Context, args []string) error {
+as the digest covers them. Exit with 1 if they differ.
+
+A value that is written again gets a new revision. So add --values to compare a store from before fold restore-bucket,
+such as a safety copy, with one from after it.`, 2, &f.json, func(ctx context.Context, args []string) error {
 			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error { return p.diff(ctx, f, args[0], args[1], prog) })
 		})
 	c.Flags().IntVar(&f.examples, "examples", 10, "maximum keys to list for each kind of difference")
+	c.Flags().BoolVar(&f.values, "values", false, "compare only the values, and ignore their revisions")
 	f.commonFlags.add(c, 30*time.Minute)
 	return c
 }
@@ -80,7 +88,7 @@ func (p *program) diff(ctx context.Context, f *diffFlags, a, b string, prog *pro
 		}
 		defer func() { err = errors.Join(err, bs.Close()) }()
 	}
-	d := &difference{Examples: []rowExample{}}
+	d := &difference{Examples: []rowExample{}, valuesOnly: f.values}
 	if d.A, err = sideOf(a, as); err != nil {
 		return err
 	}
@@ -177,7 +185,7 @@ func (d *difference) step(a, b *rows, most uint64) error {
 	case a.key == nil || order > 0:
 		d.add(&d.OnlyB, rowExample{store.NATSKey(b.key), 0, b.revision()}, most)
 		return b.next()
-	case a.rec.Version == b.rec.Version && bytes.Equal(a.rec.Value, b.rec.Value):
+	case (d.valuesOnly || a.rec.Version == b.rec.Version) && bytes.Equal(a.rec.Value, b.rec.Value):
 		d.Equal++
 	default:
 		d.add(&d.Differ, rowExample{store.NATSKey(a.key), a.revision(), b.revision()}, most)

@@ -57,13 +57,24 @@ func TestMain(m *testing.M) {
 	}
 }
 
+func buildProgram(args ...string) error {
+	build := exec.Command("go", append([]string{"build", "-buildvcs=false", "-ldflags=-s -w", "-o", bin}, args...)...)
+	build.Dir = root
+	if out, err := build.CombinedOutput(); err != nil {
+		return fmt.Errorf("%w: %s", err, out)
+	}
+	return nil
+}
+
+// installFold is the part of install that the first tier can afford.
+var installFold = sync.OnceValue(func() error { return buildProgram("./cmd/fold") })
+
 var install = sync.OnceValue(func() error {
-	for _, args := range [][]string{{"./cmd/fold"}, {"-modfile=tools/go.mod", "github.com/nats-io/natscli/nats"}} {
-		build := exec.Command("go", append([]string{"build", "-buildvcs=false", "-ldflags=-s -w", "-o", bin}, args...)...)
-		build.Dir = root
-		if out, err := build.CombinedOutput(); err != nil {
-			return fmt.Errorf("%w: %s", err, out)
-		}
+	if err := installFold(); err != nil {
+		return err
+	}
+	if err := buildProgram("-modfile=tools/go.mod", "github.com/nats-io/natscli/nats"); err != nil {
+		return err
 	}
 	self, err := os.Executable()
 	err = errors.Join(err, os.Symlink(self, filepath.Join(bin, "router")), os.Symlink(self, filepath.Join(bin, "systemctl")))

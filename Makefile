@@ -32,6 +32,9 @@ LUCK       = $(GO) run ./internal/tools/luck -runs $(or $(RUNS),5) -busy $(or $(
 
 # A race ends its process at once. Otherwise nobody would read the report of a child that a test kills later.
 RACE       = CGO_ENABLED=1 GORACE=halt_on_error=1 $(GO) test -race -vet=off $(TESTFLAGS)
+# make race-short runs all tests of the first packages, and some of the others.
+RACE_WHOLE := ./internal/row/resident ./internal/store/rowfile ./internal/store/blockmap ./internal/fold/follower
+RACE_PARTS := ./internal/proof/nodes ./runtime ./runtime/store/pebblestore
 
 # With this tag, Pebble does not compile zstd in C, which no store uses.
 NO_ZSTD := pebblegozstd
@@ -47,7 +50,7 @@ QUICK_FLAGS := -tags=$(NO_ZSTD) -gcflags=all=-dwarf=false $(foreach p,$(NOT_INLI
 LINK = $(if $(filter linux,$(shell $(GO) env GOOS)),-ldflags=-linkmode=internal)
 
 # These targets compile with less CPU, and share what they compile. Benchmarks and releases keep Go's defaults.
-QUICK := demo test test-long testtools generate checkgenerate vet lint api race race-short luck luck-long life layouts \
+QUICK := demo test test-long testtools generate checkgenerate vet lint api race race-short race-build luck luck-long life layouts \
 	partitions nginx bench-build
 $(QUICK): export GOFLAGS = $(QUICK_FLAGS)
 $(QUICK): export GOGC = 400
@@ -162,9 +165,8 @@ release: ## Build fold and nova into dist, with SBOMs and checksums; VERSION=v0.
 
 .PHONY: race-short
 race-short: ## Run the tests in which readers, commits, hooks and Close overlap under the race detector (needs a C compiler)
-	FOLD_TEST_LONG= $(RACE) ./internal/row/resident ./internal/store/rowfile ./internal/store/blockmap ./internal/fold/follower
-	FOLD_TEST_LONG= $(RACE) -run 'Close|Reader|Concurrent|WholeBatches|FirstList|^TestWatch|Follow' \
-		./internal/proof/nodes ./runtime ./runtime/store/pebblestore
+	FOLD_TEST_LONG= $(RACE) $(RACE_WHOLE)
+	FOLD_TEST_LONG= $(RACE) -run 'Close|Reader|Concurrent|WholeBatches|FirstList|^TestWatch|Follow' $(RACE_PARTS)
 
 # The models' searches take very long under the detector, and call only pure functions of the product.
 # The life runs alone, since its nodes must answer in time.
@@ -383,6 +385,10 @@ testtools: ## Compile the programs that the second tier runs, so that no test wa
 	$(GO) build -o .tmp/nats -modfile=tools/go.mod github.com/nats-io/natscli/nats
 	$(TOOL) buf --version
 	$(GO) build -modfile=tools/go.mod -ldflags='-s -w' -buildvcs=false -o .tmp/versitygw github.com/versity/versitygw/cmd/versitygw
+
+.PHONY: race-build
+race-build: ## Compile what make race-short runs (needs a C compiler)
+	CGO_ENABLED=1 $(GO) list -race -tags s3only,$(NO_ZSTD) -export -deps -test $(RACE_WHOLE) $(RACE_PARTS) >/dev/null
 
 .PHONY: dst-binary
 dst-binary: ## Compile the fault schedules

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/url"
+	"strings"
 	"testing"
 	"time"
 
@@ -261,10 +262,17 @@ func TestConfirmOnAMirror(t *testing.T) {
 	site.bucket = testkit.Value(natskv.Bind(testkit.Context(t), site.js, "test", natskv.BucketConfig{}))
 
 	b := &bounded{world: site, t: t, sites: hub.bucket, options: keeping()}
-	first, second := b.add(), b.add()
+	first, second := b.add(fold.Join("first", nil)), b.add(fold.Join("second", nil))
 	b.loseWrites(first, second)
 	b.doubt(first, second)
 	b.awaitArtifact(first)
+
+	// A node at the hub follows another log, and takes no artifact of the site.
+	atHub := &bounded{world: hub, t: t}
+	atHub.add(fold.Join("hub", nil)).awaitRoster(t)
+	testkit.Eventually(t, "only the site's other node is compared", func() bool {
+		return strings.Contains(b.on(t, "confirm", first.dir, "--dry-run").out, "with second;")
+	})
 
 	holdsAll(t, hub.expect(t, cli.ExitFailed, "confirm", first.dir, "--yes"), "does not follow this bucket", "--domain")
 

@@ -173,7 +173,7 @@ func (r waited) print(w io.Writer) {
 
 // logChanges spells out two errors that a node reports by their names alone.
 var logChanges = strings.NewReplacer(
-	kv.ErrLogReplaced.Error(), "the bucket was re-created",
+	kv.ErrLogReplaced.Error(), "the bucket was re-created, or the node has moved to or from a mirror",
 	kv.ErrLogRewound.Error(), "the bucket has lost its latest writes",
 )
 

@@ -296,7 +296,7 @@ func (src *Source) checkResume(ctx context.Context, req kv.OpenRequest, info *je
 		if req.Known.CreatedUnixNano != 0 {
 			changed.NotedCreated = time.Unix(0, req.Known.CreatedUnixNano)
 		}
-		return answer, changed
+		return answer, src.explainMove(ctx, changed, seen, req.Known.Samples, info)
 	}
 	if req.After.IsNone() {
 		return answer, nil

@@ -2,11 +2,13 @@ package follower
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
+	"github.com/typedfold/fold/runtime/store"
 )
 
 // This file keeps a watch's watermark for the next process. Take a bucket with a max age of a day:
@@ -17,27 +19,75 @@ import (
 //
 // The cursor has only the time of revision 7, by which revision 8 could have aged out. The watermark shows that it was
 // written after the last process had ended.
+//
+// A fold with a scope needs a watermark on any log. Its next watch searches for a rewind among the messages that were
+// written after that time, so a recent one keeps the server from reading those of other scopes.
 
 const (
 	// watermarksPerMaxAge is how often an idle fold saves its watermark within one max age, or in 15 minutes.
 	watermarksPerMaxAge = 8
 	// lastWatermarkWait bounds the request with which a fold renews its watermark as it closes.
 	lastWatermarkWait = 250 * time.Millisecond
+
+	// A fold with a scope saves its watermark as it closes. In case it is killed, it also does once it has passed
+	// scopedSaveRevisions, or any revision after scopedSaveAge.
+	scopedSaveRevisions = 1000
+	scopedSaveAge       = 5 * time.Minute
 )
+
+// scopedWatermark is the latest watermark of a fold with a scope. It is safe for concurrent use.
+type scopedWatermark struct {
+	mu            sync.Mutex
+	created       int64 // the log's creation time
+	latest, saved kv.Watermark
+}
+
+// note records a watermark of the log that was created at a time, and reports whether it should be saved now.
+func (m *scopedWatermark) note(created int64, w kv.Watermark) (isDue bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	if created != m.created || w.Revision < m.saved.Revision { // the fold has switched to another log
+		m.saved = kv.Watermark{}
+	}
+	m.created = created
+	m.latest = w
+
+	passed := w.Revision - m.saved.Revision
+	age := time.Duration(w.UnixNano - m.saved.UnixNano)
+	return passed >= scopedSaveRevisions || (passed > 0 && age >= scopedSaveAge)
+}
+
+// save writes the latest watermark beside the store, unless it is there already.
+func (m *scopedWatermark) save(s store.Store) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	if m.latest != m.saved {
+		m.saved = m.latest
+		layout.SaveWatermark(s, m.created, m.latest)
+	}
+}
 
 // followsBounded reports whether the log is bounded, and a table keeps the rows that it evicts.
 func (f *Follower) followsBounded(r *reading) bool {
 	return f.cfg.Store != nil && !f.cfg.Tables.Mirror && r.policy().Bounded()
 }
 
-// saveWatermark saves the watermark of a delivery without updates, if the last one is old.
+// saveWatermark saves the watermark of a delivery that does not end with an update, if the last one is old.
 func (f *Follower) saveWatermark(ow *openWatch) {
+	created := ow.reading.info.Created.UnixNano()
+	isScoped := f.cfg.Store != nil && !f.cfg.Scope.IsAll()
+	if isScoped && ow.watermark.UnixNano != 0 && f.scoped.note(created, ow.watermark) {
+		f.scoped.save(f.cfg.Store)
+	}
+
 	maxAge := min(f.log.risk.MaxAge(), protocol.ReopenGrace) // see eviction.Gap.MayBeCompacted
 	age := time.Duration(ow.watermark.UnixNano - ow.savedAt)
 	isDue := age >= maxAge/watermarksPerMaxAge
 	if isDue && f.followsBounded(ow.reading) {
 		ow.savedAt = ow.watermark.UnixNano
-		layout.SaveWatermark(f.cfg.Store, ow.reading.info.Created.UnixNano(), ow.watermark)
+		layout.SaveWatermark(f.cfg.Store, created, ow.watermark)
 	}
 }
 

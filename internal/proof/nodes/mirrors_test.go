@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -213,4 +214,36 @@ func TestMutateOfAKeptRowWaitsForAMirrorThatLags(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestScopedRestartSearchesNoOtherScope(t *testing.T) {
+	natstest.Virtual(t, func(t *testing.T) {
+		h := newVirtualHub(t, jetstream.StreamConfig{}, ">")
+		h.put("acme", "first")
+		h.mirror("test", "hub", "")
+		dir, scope := t.TempDir(), fold.Scope("site.acme.")
+		db := h.open(h.server.Route(), dir, scope)
+
+		// These are too few for the node to save its watermark before it closes.
+		for i := range 3 {
+			h.pass(time.Second)
+			testkit.Value(h.js.Publish(h.ctx, fmt.Sprint("$KV.hub.filler.", i), make([]byte, 300_000)))
+		}
+		h.pass(20 * time.Second)
+		testkit.Must(t, db.Close())
+		h.put("acme", "second")
+		h.pass(time.Second)
+
+		var searches atomic.Int32
+		count := func(c net.Conn, p []byte) (int, error) {
+			searches.Add(int32(bytes.Count(p, []byte(`"next_by_subj":"$KV.hub.site.acme.`))))
+			return c.Write(p)
+		}
+		db = h.open(h.server.Tap(count, nil), dir, scope)
+		h.pass(time.Second)
+
+		if rows := testkit.Value(nodetest.ScanSites(t, db)); rows != 2 || searches.Load() != 0 {
+			t.Errorf("got %d rows and %d searches, want 2 and none", rows, searches.Load())
+		}
+	})
 }

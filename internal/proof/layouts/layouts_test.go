@@ -34,7 +34,7 @@ type layout struct {
 	version natstest.Version // the newest by default
 	flags   []string         // for fold bucket create, of the bucket edge
 	options []fold.Option    // for every node
-	only    []string         // the steps to run; all by default
+	only    []string         // the steps to run; by default, all but those on request
 }
 
 var layouts = []layout{
@@ -49,6 +49,7 @@ var layouts = []layout{
 	{name: "down-20s", column: "One of three down", start: threeServers, degrade: stopFollower,
 		flags: []string{"--max-age", "20s"}, only: writeSteps},
 	{name: "leaf-nojs", column: "Leaf", start: leafWithoutJetStream, only: []string{"append", "read", "large-append"}},
+	{name: "leaf-leader", column: "Leaf", start: leaderAtLeaf, only: []string{"first-elect"}},
 	{name: "single-2.10", column: "One server", start: oneServer, version: natstest.Oldest},
 	{name: "down-2.10", column: "One of three down", start: threeServers, degrade: stopFollower,
 		version: natstest.Oldest, only: writeSteps},
@@ -59,7 +60,8 @@ var writeSteps = []string{"put", "create", "update", "mutate", "delete", "confli
 
 func (l layout) steps() []step {
 	return slices.DeleteFunc(slices.Clone(steps), func(s step) bool {
-		return l.only != nil && !slices.Contains(l.only, s.name)
+		isLimited := l.only != nil || s.onRequest
+		return isLimited && !slices.Contains(l.only, s.name)
 	})
 }
 

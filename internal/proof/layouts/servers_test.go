@@ -187,6 +187,29 @@ func leafWithoutJetStream(w *world) {
 	w.hubAndLeaf("include users.conf", account, "url: $HUB_URL", "account: SITE, url: $HUB_URL")
 }
 
+// leaderAtLeaf is a leaf node of a hub of three servers. Its clients have the printed permissions of a leader.
+func leaderAtLeaf(w *world) {
+	etc := certificates(w.t)
+	var listens, configs []string
+	for range 3 {
+		listen := natstest.FreeAddr(w.t)
+		listens = append(listens, listen)
+		configs = append(configs, w.deployed("hub.conf", etc, listen))
+	}
+	w.cluster = natstest.NewProcessesWith(w.t, w.version, configs)
+	w.origin = w.cluster[0].URL()
+	w.link = natstest.NewRelay(w.t, listens[0])
+
+	permissions := testkit.Value(w.fold(testkit.Context(w.t),
+		"permissions", "--bucket", edge, "--role", "writer,leader", "--domain", "hub"))
+	users := "no_auth_user: admin\nauthorization { users: [\n{user: admin, password: secret}\n" +
+		"{user: app, password: secret\n" + permissions + "\n}] }"
+	w.startLeaf(w.deployed("leaf.conf", etc, w.link.Addr(), "include users.conf", users))
+
+	w.login = "app:secret@"
+	w.access = func(c *fold.Config) { c.Domain = "hub" }
+}
+
 // site is a leaf node with a mirror of each bucket.
 func site(w *world) {
 	w.hubAndLeaf()

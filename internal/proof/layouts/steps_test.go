@@ -36,6 +36,8 @@ type step struct {
 	overlap int
 	// spread widens the recorded bytes, for messages that hold a number whose length differs between runs.
 	spread int
+	// onRequest limits the step to the layouts that list it.
+	onRequest bool
 }
 
 // The rows of the manual's table that have several steps.
@@ -50,6 +52,7 @@ const (
 var steps = []step{
 	{name: "start", row: starts, run: firstStart, prepare: seed, overlap: 1},
 	{name: "restart", row: starts, run: restart},
+	{name: "scoped", row: starts, run: scopedRestart},
 	{name: "memory", row: "`InMemory`", run: inMemory},
 	{name: "render", row: "`Render`", run: renderAgain, warns: errReload.Error()},
 	{name: "put", row: writes, run: put},
@@ -65,6 +68,7 @@ var steps = []step{
 	{name: "fence", row: "`Fence`", run: fence},
 	{name: "lead", row: "`Lead`", run: lead, spread: 4},
 	{name: "elect", row: "`Elect`", run: elect},
+	{name: "first-elect", row: "`Elect`", run: firstElection, onRequest: true},
 	{name: "session", row: "Sessions", run: session},
 	{name: "apply", row: fleet, run: applyAndWait, polls: true, overlap: 2},
 	{name: "wait", row: fleet, run: waitForMany, polls: true, overlap: 2},
@@ -146,6 +150,43 @@ func restart(r *run) error {
 		return err
 	}
 	return r.start(dir)
+}
+
+// scopedRestart measures the restart of a node whose scope has no row, after a write outside that scope. At a site that
+// is cut off, nobody can write.
+func scopedRestart(r *run) error {
+	dir := keep(r, "store", r.t.TempDir)
+	nc := keep(r, "connection", func() *nats.Conn { return r.connect(r.url()) })
+
+	var db *edgeDB
+	start := func() (err error) {
+		db, err = open(r, nc, dir, lbv1fold.Edge, fold.Scope("backend."))
+		return err
+	}
+	if err := r.once("first start", func() error {
+		if err := start(); err != nil {
+			return err
+		}
+		return db.Close()
+	}); err != nil {
+		return err
+	}
+
+	if !r.cutOff {
+		writer, err := open(r, nc, keep(r, "writer's store", r.t.TempDir), lbv1fold.Edge)
+		if err != nil {
+			return err
+		}
+		_, err = writer.Tables.Route.Put(r.ctx, route("unscoped", r.name())) // it returns once a mirror has the row
+		if err := errors.Join(err, writer.Close()); err != nil {
+			return err
+		}
+	}
+
+	if err := r.measure(edge, start); err != nil {
+		return err
+	}
+	return db.Close()
 }
 
 // inMemory has a node without a disk read a row, get an update and write. It measures that write. The node may start
@@ -230,10 +271,21 @@ func lead(r *run) error {
 	}
 }
 
-func elect(r *run) error {
-	db, won := node(r, "candidate", ownedv1fold.Tunnels), make(chan struct{}, 1)
+func elect(r *run) error { return r.win(node(r, "candidate", ownedv1fold.Tunnels).Elect) }
+
+// firstElection has a node create the side bucket that elections need. Its settings must pass a check.
+func firstElection(r *run) error {
+	if err := r.win(r.edge().Elect); err != nil {
+		return err
+	}
+	return errOf(r.fold(r.ctx, "bucket", "check", edge, "--server", r.origin))
+}
+
+// win runs an election until the node has won it.
+func (r *run) win(elect func(context.Context, string, time.Duration, func(context.Context) error) error) error {
+	won := make(chan struct{}, 1)
 	ended, stop := r.background(func(ctx context.Context) error {
-		return db.Elect(ctx, "job", ttl, func(context.Context) error {
+		return elect(ctx, "job", ttl, func(context.Context) error {
 			won <- struct{}{}
 			return nil
 		})

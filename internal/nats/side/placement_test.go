@@ -32,7 +32,8 @@ func TestPlacementOfASideBucket(t *testing.T) {
 		got := c.side
 		all := findings(Roster, side, data)
 		if i := slices.IndexFunc(all, func(f Finding) bool { return f.Setting == "placement" }); i >= 0 {
-			if got = all[i].want.(*placement); c.side == c.want {
+			got = all[i].want.(*placement)
+			if c.side == c.want {
 				t.Errorf("%s: got the finding %q, want none", name, all[i].Text)
 			}
 		}

@@ -206,8 +206,8 @@ func TestScopedNodeReconnectsBeforeItsCommit(t *testing.T) {
 func TestFailingWritesAreAProblem(t *testing.T) {
 	s := natstest.New(t)
 	db := nodetest.Open(t, s, t.TempDir(), nodetest.Create)
-	ended, cancel := context.WithCancel(t.Context())
-	cancel()
+	ended, cancel := context.WithTimeout(t.Context(), 0) // Real time: the deadline has passed already.
+	defer cancel()
 
 	for failures := 1; failures <= 3; failures++ {
 		if _, err := db.Tables.Site.Put(ended, nodetest.Shop); !errors.Is(err, fold.ErrNotWritten) {

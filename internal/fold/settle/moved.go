@@ -23,8 +23,8 @@ const (
 	ToOlder
 )
 
-// MayHaveMoved reports whether the samples are worth reading for [LikelyMove]. A re-created bucket is newer than the one
-// that it replaces, whereas an origin is older than its mirror.
+// MayHaveMoved reports whether the samples are worth reading for [LikelyMove]. A re-created bucket is newer than the
+// one that it replaces, whereas an origin is older than its mirror.
 func MayHaveMoved(s protocol.LogSeen, isMirror bool) bool {
 	replaced := protocol.LogIsSame(s) == protocol.LogReplaced
 	mayBeOrigin := s.Created < s.NotedCreated && s.Last >= s.Cursor

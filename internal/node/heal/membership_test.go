@@ -29,7 +29,8 @@ func TestAnExporterListensAgainOnceItsPermissionIsBack(t *testing.T) {
 		}
 
 		var denials atomic.Int32
-		nc := testkit.Value(srv.Connect(nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) { denials.Add(1) })))
+		count := nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) { denials.Add(1) })
+		nc := testkit.Value(srv.Connect(count))
 		defer nc.Close()
 		m := &membership{nc: nc, handle: func(msg *nats.Msg) { _ = msg.Respond(nil) }}
 		defer m.join()

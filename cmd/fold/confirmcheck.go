@@ -61,8 +61,8 @@ func (x *confirmRun) checkFleet(ctx context.Context) error {
 		return x.behindArtifact(newest)
 	}
 
-	if layout.Doubt(x.facts.Audit) != 0 {
-		complete, err := x.peers.HasCompletePeer(ctx, x.log())
+	if layout.Doubt(x.facts.Audit) != 0 || x.hasOnlyGap() {
+		complete, err := x.hasBetterPeer(ctx)
 		if err != nil {
 			return err
 		}
@@ -82,6 +82,20 @@ func (x *confirmRun) checkFleet(ctx context.Context) error {
 	}
 	return unconfirmable(x.hintCatchUp(),
 		"the cursor of %s has expired at revision %d, so it may lack later writes too", x.Path, x.Cursor.Revision)
+}
+
+// hasOnlyGap reports whether the store lacks no row that it knows of, but a purge may have hidden a delete from it.
+func (x *confirmRun) hasOnlyGap() bool {
+	hasGap := x.facts.PurgeSeen != 0 && x.facts.PurgeSeen != layout.AnyRevision
+	return hasGap && layout.Doubt(x.facts.Audit) == 0
+}
+
+// hasBetterPeer reports whether a node runs that does not have the store's problem.
+func (x *confirmRun) hasBetterPeer(ctx context.Context) (bool, error) {
+	if x.hasOnlyGap() {
+		return x.peers.Source.HasHealthyPeer(ctx, x.log())
+	}
+	return x.peers.HasCompletePeer(ctx, x.log())
 }
 
 func (x *confirmRun) behindArtifact(newest uint64) error {

@@ -356,7 +356,7 @@ func (x *confirmRun) await(ctx context.Context, limit time.Duration) error {
 
 func (x *confirmRun) taken(ctx context.Context) (bool, error) {
 	if !x.live {
-		return x.peers.HasCompletePeer(ctx, x.log())
+		return x.hasBetterPeer(ctx)
 	}
 
 	s, err := liveStatus(ctx, x.Path)
@@ -365,7 +365,8 @@ func (x *confirmRun) taken(ctx context.Context) (bool, error) {
 	}
 	onlyGaps := x.facts.Cursor.SeenEvicting && x.facts.Audit.Why != 0 && layout.Doubt(x.facts.Audit) == 0
 	if onlyGaps {
-		return s.Unconfirmed == 0 && s.Owed == "", nil
+		isRoutineAgain := x.facts.PurgeSeen != 0 && s.RoutineAudit
+		return s.Unconfirmed == 0 && (s.Owed == "" || isRoutineAgain), nil
 	}
 	// On busy keys, an ordinary gap after the artifact may have brought a new reason for an audit.
 	return s.Unconfirmed == 0 && !strings.Contains(s.Owed, kv.AuditListing.String()), nil

@@ -240,6 +240,43 @@ func TestConfirmRefusesWhileANodeHasEveryWrite(t *testing.T) {
 	holdsAll(t, out, "another node has no doubt")
 }
 
+func TestConfirmEndsTheAlertAfterManyOverwrites(t *testing.T) {
+	testkit.Long(t)
+	t.Parallel()
+	w := newWorld(t, natskv.BucketConfig{MaxBytes: 64 << 10, MaxValueSize: 1 << 10, DiscardOld: true}, natstest.Options{})
+	b := &bounded{world: w, t: t, sites: w.bucket, options: keeping()}
+
+	overwriteWithout := func(away ...*keeper) {
+		for _, n := range away {
+			testkit.Must(t, n.Close())
+		}
+		for range 20 {
+			testkit.Value(naturalv1fold.NewSiteWriter(b.sites).Put(testkit.Context(t), nodetest.Site(0)))
+		}
+		for _, n := range away {
+			b.start(n)
+			testkit.Eventually(t, "the node reports its audit", func() bool {
+				s := n.Status()
+				return s.Unproven && !s.RoutineAudit && !s.CatchingUp
+			})
+		}
+	}
+
+	testkit.Must(t, b.write(testkit.Context(t), 1))
+	first := b.add()
+	second := b.add()
+	overwriteWithout(first, second)
+	b.awaitArtifact(first)
+	holdsAll(t, b.expect(t, cli.ExitOK, "status", first.dir), "maximum value size", "fold confirm")
+
+	b.expect(t, cli.ExitOK, "confirm", first.dir, "--yes")
+	b.wantSure(first, second)
+
+	b.options = nil // so that the node gets no artifact
+	overwriteWithout(second)
+	holdsAll(t, b.expect(t, cli.ExitFailed, "confirm", second.dir, "--yes"), "another node has no doubt")
+}
+
 func TestConfirmOnAMirror(t *testing.T) {
 	testkit.Long(t)
 	t.Parallel()

@@ -6,5 +6,5 @@
 // kubectl that plays a pod on folders.
 //
 // TestRecipes runs the procedures that rewrite a bucket while a writer works, and compares the rows of each node with
-// the writer's own record.
+// the writer's own record. TestIncidents runs the recovery commands on the right nodes and on random ones.
 package drill

@@ -35,8 +35,11 @@ func TestIncidents(t *testing.T) {
 	seeds, err := strconv.ParseUint(cmp.Or(os.Getenv("INCIDENTS"), "1"), 10, 64)
 	testkit.Must(t, err)
 
+	// With each of these seeds, the random operator destroys changes unless the nodes keep safety copies.
+	firstSeed := map[incidentKind]uint64{recreated: 4, restored: 3, evicted: 1}
+
 	for i, kind := range []incidentKind{recreated, restored, evicted} {
-		for seed := range seeds {
+		for seed := firstSeed[kind]; seed < firstSeed[kind]+seeds; seed++ {
 			for _, operator := range []string{"right", "random"} {
 				t.Run(fmt.Sprintf("%s/%s/%d", kind, operator, seed), func(t *testing.T) {
 					isShort := kind == recreated && operator == "random" || kind == restored && operator == "right"
@@ -131,31 +134,40 @@ func (in *incident) play(r *rand.Rand, wide bool) {
 	in.start(back...)
 }
 
-// recoverRightly starts the nodes that are down, and picks the furthest node of each scope that no other includes.
-func (in *incident) recoverRightly() {
-	in.start(in.members...)
-
-	widestFirst := slices.SortedStableFunc(slices.Values(in.members), func(a, b *member) int {
-		return cmp.Or(cmp.Compare(len(a.scope), len(b.scope)), cmp.Compare(b.had, a.had))
-	})
-	var picked []*member
-	for _, m := range widestFirst {
+// oneOfEachKind returns the first node of each scope that no other includes. After an eviction, each region recovers by
+// itself. Otherwise a site's node may stand in for the hub's.
+func (in *incident) oneOfEachKind(nodes []*member) (picked []*member) {
+	widestFirst := func(a, b *member) int { return cmp.Compare(len(a.scope), len(b.scope)) }
+	for _, m := range slices.SortedStableFunc(slices.Values(nodes), widestFirst) {
 		includes := func(p *member) bool { return p.covers(m.scope) && (in.kind != evicted || p.region == m.region) }
 		if !slices.ContainsFunc(picked, includes) {
 			picked = append(picked, m)
 		}
 	}
+	return picked
+}
 
-	// After an eviction, each region recovers by itself. Otherwise the site's node may stand in for the hub's.
-	if in.kind != evicted {
-		slices.SortStableFunc(picked, func(a, b *member) int { return cmp.Compare(b.had, a.had) })
-	}
+// recoverRightly starts the nodes that are down, and picks the furthest node of each kind.
+func (in *incident) recoverRightly() {
+	in.start(in.members...)
+
+	furthestFirst := func(a, b *member) int { return cmp.Compare(b.had, a.had) }
+	picked := in.oneOfEachKind(slices.SortedStableFunc(slices.Values(in.members), furthestFirst))
+	slices.SortStableFunc(picked, furthestFirst)
+
 	in.recoverFrom(picked)
 	if len(in.refusals) > 0 {
 		in.Fatalf("got the refusals %q on the right nodes, want none", in.refusals)
 	}
 
+	// An older node of another tenant may be unable to tell that it is older. It needs a permit for its own scope.
 	in.awaitOutcome()
+	for _, m := range in.members {
+		if m.db.Status().Resumable {
+			in.run(m, "lost-bucket.md", "adopt-log --fleet")
+		}
+	}
+
 	for _, m := range in.members {
 		in.await(m.name+" follows the bucket", time.Minute, func() bool { return isWell(m.db.Status()) })
 	}
@@ -163,19 +175,24 @@ func (in *incident) recoverRightly() {
 	for _, m := range in.members {
 		in.wantAllChanges(m)
 
-		// A permit from another tenant's store does not tell a node whether it was further.
-		knowsStore := in.kind == evicted || m.region.permitter.covers(m.scope)
+		// A node knows only the store from which the permit was written, which may be another tenant's or an older one.
+		p := m.region.permitter
+		knowsStore := p == nil || p.covers(m.scope) && slices.Contains(picked, p)
 		if c := m.db.Status().SafetyCopy; c != nil && c.Further && knowsStore {
 			in.Errorf("%s warns of its safety copy %+v, want no warning", m.name, c)
 		}
 	}
 }
 
-// recoverRandomly picks one or two running nodes, and starts the others only afterwards.
+// recoverRandomly picks a running node of each kind, or any one or two. It starts the others only afterwards.
 func (in *incident) recoverRandomly(r *rand.Rand) {
 	nodes := in.running()
 	r.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
-	in.recoverFrom(nodes[:min(len(nodes), 1+r.IntN(2))])
+	if r.IntN(3) == 0 {
+		in.recoverFrom(nodes[:min(len(nodes), 1+r.IntN(2))])
+	} else {
+		in.recoverFrom(in.oneOfEachKind(nodes))
+	}
 
 	in.start(in.members...)
 	in.awaitOutcome()
@@ -370,11 +387,10 @@ func (in *incident) wantNothingDestroyed() {
 			contradicts := func(m *member) bool { return well[m] && m.region == r && m.covers(key) && !holds(m) }
 			isServed := slices.ContainsFunc(in.members, agrees) || in.bucketHas(key, want)
 
-			hasCopy := func(m *member) bool {
-				return in.had(m, key, want) && copied[m] != nil && copied[m][key] == want.origin
-			}
+			hadIt := func(m *member) bool { return in.had(m, key, want) && (in.kind != evicted || m.region == r) }
+			hasCopy := func(m *member) bool { return hadIt(m) && copied[m] != nil && copied[m][key] == want.origin }
 			reports := func(m *member) bool {
-				return in.had(m, key, want) && holds(m) && (!well[m] || strings.Contains(compared, key))
+				return hadIt(m) && holds(m) && (!well[m] || strings.Contains(compared, key))
 			}
 
 			switch {

@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go/jetstream"
+
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/internal/node/heal"
 	"github.com/typedfold/fold/internal/store/layout"
@@ -19,12 +21,14 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	ownedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/internal/testkit/nodetest"
 	"github.com/typedfold/fold/internal/testkit/ondisk"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
+	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/repair"
 	"github.com/typedfold/fold/runtime/store"
@@ -200,6 +204,32 @@ func TestAnInterruptedAdoptionKeepsTheFirstSafetyCopy(t *testing.T) {
 		time.Sleep(time.Minute)
 		w.wantCopy(db, safety.Changes{Removed: 1, Changed: 1}, "a", "b")
 	})
+}
+
+func TestASafetyCopySurvivesAnOverlappingRestart(t *testing.T) {
+	srv, dir := natstest.New(t), t.TempDir()
+	first := nodetest.Open(t, srv, dir, nodetest.Create, nodetest.NoBallast, fold.Overlap())
+	putSiteRange(t, first, 0, 2)
+	second := nodetest.Open(t, srv, dir, nodetest.NoBallast, fold.Overlap())
+	testkit.Must(t, first.Close())
+
+	// The second process, whose store is in a folder of the directory, makes the copy.
+	js := testkit.Value(jetstream.New(nodetest.Connect(t, srv)))
+	testkit.Must(t, js.DeleteKeyValue(t.Context(), "test"))
+	bucket := testkit.Value(natskv.Open(t.Context(), js, "test", natskv.BucketConfig{}))
+	testkit.Must(t, heal.PermitFor(testkit.Value(bucket.Info(t.Context()))).Write(t.Context(), js, "test"))
+	testkit.Eventually(t, "the node has counted its loss", func() bool {
+		c := second.Status().SafetyCopy
+		return c != nil && !c.Pending
+	})
+
+	third := nodetest.Open(t, srv, dir, nodetest.NoBallast, fold.Overlap())
+	testkit.Must(t, second.Close())
+	testkit.Must(t, third.Close())
+	last := nodetest.Open(t, srv, dir, nodetest.NoBallast)
+	if c := last.Status().SafetyCopy; c == nil || c.Path != filepath.Join(dir, layout.SafetyFolder) || c.Removed != 2 {
+		t.Errorf("got the safety copy %+v, want one in %s with 2 removed rows", c, dir)
+	}
 }
 
 func TestAFailedSafetyCopyDoesNotBlockTheRecovery(t *testing.T) {

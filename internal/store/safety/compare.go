@@ -22,6 +22,8 @@ type difference struct {
 	wentBack bool
 	// writtenBack is true if a value was written to the log again, as fold restore-bucket does.
 	writtenBack bool
+	// newestKept and newestLost are the server times of the newest row that has kept its value, and that has not.
+	newestKept, newestLost int64
 }
 
 // further reports whether the node had later changes than the store that the operator has used. usedWritten is as in
@@ -32,6 +34,8 @@ func (d difference) further(usedWritten int64) bool {
 		return d.wentBack
 	case d.lastWritten == usedWritten: // if nothing was written back, this is a deliberate rollback
 		return d.wentBack && d.writtenBack
+	case d.newestKept > usedWritten && d.newestLost <= usedWritten: // a further store was written back
+		return d.wentBack
 	}
 	return d.lastWritten > usedWritten
 }
@@ -66,12 +70,15 @@ func compare(
 		switch {
 		case now != nil && was.ContentType == now.ContentType && bytes.Equal(was.Value, now.Value):
 			d.writtenBack = d.writtenBack || now.UnixNano > d.lastWritten
+			d.newestKept = max(d.newestKept, was.UnixNano)
 		case !counts(key, was):
 		case now == nil:
 			d.Removed++
+			d.newestLost = max(d.newestLost, was.UnixNano)
 			newestRemoved = max(newestRemoved, was.UnixNano)
 		default:
 			d.Changed++
+			d.newestLost = max(d.newestLost, was.UnixNano)
 			d.wentBack = d.wentBack || now.UnixNano < was.UnixNano
 		}
 	})

@@ -157,6 +157,8 @@ func TestFurther(t *testing.T) {
 		want bool
 	}{
 		"a staler store":                {difference{lastWritten: 2}, 1, true},
+		"written back from a further":   {difference{lastWritten: 3, newestKept: 3, newestLost: 1}, 2, false},
+		"a later value is lost":         {difference{lastWritten: 4, newestKept: 4, newestLost: 3}, 2, true},
 		"a newer store":                 {difference{lastWritten: 2, wentBack: true, writtenBack: true}, 3, false},
 		"a deliberate rollback":         {difference{lastWritten: 2, wentBack: true}, 2, false},
 		"written back from a staler":    {difference{lastWritten: 2, wentBack: true, writtenBack: true}, 2, true},

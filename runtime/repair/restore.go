@@ -123,7 +123,7 @@ func (x *restoreRun) from(ctx context.Context, m Manifest) (out Outcome, err err
 		}
 		x.r.Artifact, out = m.ID, x.outcome(fetched)
 		out.Unmarked = facts.UnmarkedTo
-		out.PurgeSeen = facts.PurgeSeen
+		out.SuspectUpTo = facts.PurgeSeen
 		return nil
 	})
 	return out, err

@@ -56,7 +56,7 @@ func (x *settleRun) allowed(m Manifest) bool {
 	at := protocol.Position{Log: m.Log.CreatedUnixNano, Revision: m.Cursor.Revision()}
 	log := protocol.LogBounds{Log: x.q.Known.CreatedUnixNano, First: x.info.First, Last: x.info.Last}
 	since := x.audit.DeletesSince()
-	missed := layout.SettledFrom(x.audit.Owed, x.audit.PurgeSeen)
+	missed := layout.SettledFrom(x.audit.Owed, x.audit.SuspectUpTo)
 	ok := m.Err == nil && m.HasScope && m.Scope.Covers(x.p.scope) && protocol.SettleAllowed(at, missed, since, log)
 	x.r.decide("settle_allowed", fmt.Sprint(ok), "artifact", m.ID, "artifact_log", at.Log, "artifact_revision", at.Revision,
 		"artifact_scope", m.Scope.String(), "missed", missed, "deletes_since", since, "log", log.Log, "last", log.Last)
@@ -85,11 +85,11 @@ func (x *settleRun) useful(ctx context.Context, m Manifest) (useful bool, err er
 	return useful, err
 }
 
-// mayBeOfHealthyPeer reports whether an artifact may end AuditRequest.PurgeSeen. Only its store shows whether its
+// mayBeOfHealthyPeer reports whether an artifact may end AuditRequest.SuspectUpTo. Only its store shows whether its
 // exporter has the same problem. If all nodes have, they must not download each other's artifacts to find that out.
 func (x *settleRun) mayBeOfHealthyPeer(ctx context.Context, m Manifest) (bool, error) {
 	source, seesPeers := x.p.o.Source.(fleetSource)
-	coversGap := x.audit.PurgeSeen != 0 && m.Cursor.Revision() >= x.audit.PurgeSeen
+	coversGap := x.audit.SuspectUpTo != 0 && m.Cursor.Revision() >= x.audit.SuspectUpTo
 	if !seesPeers || !coversGap || missedUpTo(m.Owed) != 0 {
 		return false, nil
 	}
@@ -102,7 +102,7 @@ func (x *settleRun) merge(ctx context.Context, fetched Manifest, remote store.Sn
 	if err != nil {
 		return artifactError(err)
 	}
-	if exporter.PurgeSeen != 0 && x.audit.PurgeSeen != 0 && missedUpTo(x.audit.Owed) == 0 {
+	if exporter.PurgeSeen != 0 && x.audit.SuspectUpTo != 0 && missedUpTo(x.audit.Owed) == 0 {
 		return &unusableError{why: "comes from a fold that may have missed a delete too"}
 	}
 
@@ -156,7 +156,7 @@ func (x *settleRun) merge(ctx context.Context, fetched Manifest, remote store.Sn
 	if missedUpTo(doubt) == 0 && x.allowed(fetched) { // the fold may have forgotten deletes meanwhile
 		x.out.Settled, x.out.Inherited = fetched.Cursor.Revision(), doubt.Why
 		confirmed.taken()
-		x.out.PurgeSeen = exporter.PurgeSeen
+		x.out.SuspectUpTo = exporter.PurgeSeen
 	}
 	return nil
 }

@@ -145,7 +145,7 @@ func (f *Follower) startAudit(e machine.Audit) {
 	q := repair.AuditRequest{
 		Cursor: e.Committed, Known: f.log.getIdentity(), Owed: e.PendingAudit, WaitApplied: fold.waitApplied,
 		Fits: f.cfg.Fits, Tables: f.cfg.Tables, MarkUpTo: e.MarkUpTo, DeletesSince: f.deletes.since.Load,
-		PurgeSeen: f.log.purgeSeen.get(),
+		SuspectUpTo: f.log.purgeSeen.get(),
 	}
 	f.wg.Go(func() {
 		defer cancel()
@@ -166,7 +166,7 @@ func (f *Follower) startAudit(e machine.Audit) {
 		if report.Artifact != "" || out.SettleErr != nil {
 			worked = 0 // a download can take hours, and the next audit is unlikely to need one
 		}
-		f.post(auditEnded{in, report, worked, out.PurgeSeen})
+		f.post(auditEnded{in, report, worked, out.SuspectUpTo})
 	})
 }
 

@@ -193,7 +193,7 @@ type auditEnded struct {
 	in     machine.Audited
 	report *repair.Report
 	worked time.Duration
-	// purgeSeen is repair.AuditOutcome.PurgeSeen.
+	// purgeSeen is repair.AuditOutcome.SuspectUpTo.
 	purgeSeen uint64
 }
 

@@ -75,8 +75,8 @@ func (f *Follower) noteResume(req kv.OpenRequest, ev *watchOpened) {
 // assumeNoPurge records the verdict eviction.UnlessPurged on a gap that ends at a revision.
 func (f *Follower) assumeNoPurge(bucket string, revision uint64, m *misses) {
 	if f.raisePurgeSeen(revision, m) {
-		f.cfg.Logger.Warn("fold: this node may have missed a delete: it was behind, and the bucket may have been full "+
-			"meanwhile, though only if it was also purged", "revision", revision,
+		f.cfg.Logger.Warn("fold: if the bucket filled up and was purged while this node was behind, "+
+			"the node may have missed a write or a delete", "revision", revision,
 			"hint", "a lower maximum value size lets a node rule that out; "+
 				"run `fold bucket check "+bucket+"`")
 	}

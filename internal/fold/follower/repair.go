@@ -235,7 +235,7 @@ func (f *Follower) noteOutcome(out *repair.Outcome, report *repair.Report) {
 	if out.Adopted {
 		f.log.purgeSeen.clear(layout.AnyRevision)
 	} else if report.Artifact != "" {
-		f.takePurgeSeen(out.Cursor.Revision(), out.PurgeSeen)
+		f.takePurgeSeen(out.Cursor.Revision(), out.SuspectUpTo)
 	}
 	if f.loading(f.repairs.startedAt, f.draft.Settled) {
 		f.loadTo = report.Last

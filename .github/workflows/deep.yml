@@ -16,7 +16,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [fuzz, crash, servers, race]
+        target: [fuzz, crash, servers, race, random-deep]
     steps:
       - uses: actions/checkout@v5
         with:

@@ -65,3 +65,25 @@ func TestStoresReportAnAbsolutePath(t *testing.T) {
 		t.Errorf("logstore reports %q, want %q", got, want)
 	}
 }
+
+// The stores differ here, and each must go on finding what earlier releases have stored.
+func TestTheParentOfALinkedWorkingDirectory(t *testing.T) {
+	home := testkit.Value(filepath.EvalSymlinks(t.TempDir()))
+	target := filepath.Join(home, "releases", "1")
+	link := filepath.Join(home, "current")
+	testkit.Must(t, os.MkdirAll(target, 0o700))
+	testkit.Must(t, os.Symlink(target, link))
+	t.Chdir(link)
+
+	pebble := testkit.Value(pebblestore.Open("../pebble", pebblestore.Options{BallastBytes: -1}))
+	defer pebble.Close()
+	if got, want := pebble.Info().Path, filepath.Join(home, "pebble"); got != want {
+		t.Errorf("pebblestore reports %q, want %q", got, want)
+	}
+
+	log := testkit.Value(logstore.Open("../log", logstore.Options{}))
+	defer log.Close()
+	if got, want := log.Info().Path, filepath.Join(home, "releases", "log"); got != want {
+		t.Errorf("logstore reports %q, want %q", got, want)
+	}
+}

@@ -9,6 +9,8 @@ import (
 )
 
 // absolute returns a name of dir that stays valid if the program changes its working directory.
+//
+// Unlike in logstore, ".." undoes a symbolic link in $PWD. Existing stores are found only that way.
 func absolute(fsys vfs.FS, dir string) string {
 	if vfs.Root(fsys) != vfs.Default || dir == "" || filepath.IsAbs(dir) {
 		return dir

@@ -432,7 +432,7 @@ func TestAConfirmationKeepsASafetyCopy(t *testing.T) {
 		return s.Apply(context.Background(), &store.Batch{Ops: []store.Op{layout.Confirmation{}.Op()}}, s.Cursor())
 	}
 
-	for _, confirm := range []func(store.Store) error{confirm, confirmAsEarlierReleases} {
+	for warns, confirm := range map[bool]func(store.Store) error{true: confirm, false: confirmAsEarlierReleases} {
 		onEvicting(t, func(t *testing.T, w *evicting) {
 			stalerDir, furtherDir, downDir := t.TempDir(), t.TempDir(), t.TempDir()
 			for _, id := range []string{"changed", "deleted", "same"} {
@@ -456,15 +456,18 @@ func TestAConfirmationKeepsASafetyCopy(t *testing.T) {
 
 			wantNoCopy(t, staler.Node)
 			c := w.wantCopy(further, safety.Changes{Removed: 1, Added: 1}, "changed", "last", "new", "same")
-			if !c.Further || c.Cause != "confirmation" {
-				t.Errorf("got %+v, want the copy of a confirmation, with a warning", c)
+			if c.Further != warns || c.Cause != "confirmation" {
+				t.Errorf("got %+v, want the copy of a confirmation, with Further %t", c, warns)
 			}
 
 			// A node that was down gets the confirmed rows from a peer's own artifact.
 			w.publish(staler, unchanged)
 			down = w.start(downDir)
 			time.Sleep(time.Minute)
-			w.wantCopy(down, safety.Changes{Removed: 1, Added: 1}, "changed", "new", "same")
+			c = w.wantCopy(down, safety.Changes{Removed: 1, Added: 1}, "changed", "new", "same")
+			if c.Further != warns {
+				t.Errorf("got %+v on the node that was down, want Further %t", c, warns)
+			}
 
 			// A later repair from a healthy peer has nothing to do with the confirmation.
 			w.stop(staler)

@@ -71,10 +71,17 @@ type Note struct {
 	LogChanged bool `json:"log_changed,omitempty"`
 	// UsedWritten is the server time of the last message of the store that the operator has used, or 0 if unknown.
 	UsedWritten int64 `json:"used_written,string,omitempty"`
+	// OwnWritten is the same for the node's store before a permit.
+	OwnWritten int64 `json:"own_written,string,omitempty"`
 
 	Changes
 	// Further is true if the node had later changes than the store that the operator has used.
 	Further bool `json:"further,omitempty"`
+}
+
+// seemsFurther is Further, or an estimate of it if the rows have not been compared yet.
+func (n Note) seemsFurther() bool {
+	return n.Further || n.Pending && n.LogChanged && n.UsedWritten != 0 && n.OwnWritten > n.UsedWritten
 }
 
 // Copy is a safety copy on disk.
@@ -106,8 +113,24 @@ func pathOf(storeDir string) string {
 	return filepath.Join(storeDir, layout.SafetyFolder)
 }
 
-// read returns the copy at path, or nil. A folder without a note is not the node's, and is left alone.
+// read returns the copy at path, or nil.
 func read(path string) *Copy {
+	c := readNote(path)
+	if c == nil {
+		return nil
+	}
+
+	entries, _ := os.ReadDir(path) // the size is only shown
+	for _, e := range entries {
+		if info, err := e.Info(); err == nil {
+			c.Bytes += uint64(info.Size())
+		}
+	}
+	return c
+}
+
+// readNote is read without Copy.Bytes. A folder without a note is not the node's, and is left alone.
+func readNote(path string) *Copy {
 	file := filepath.Join(path, noteFile)
 	info, err := os.Stat(file)
 	if err != nil {
@@ -118,13 +141,6 @@ func read(path string) *Copy {
 	text, err := os.ReadFile(file)
 	if err != nil || json.Unmarshal(text, &c.Note) != nil {
 		c.Note = Note{Created: info.ModTime()} // so that it still expires, and any purge removes it
-	}
-
-	entries, _ := os.ReadDir(path) // the size is only shown
-	for _, e := range entries {
-		if info, err := e.Info(); err == nil {
-			c.Bytes += uint64(info.Size())
-		}
 	}
 	return c
 }
@@ -183,11 +199,11 @@ func discardAll(path string) error {
 // settle decides the fate of the copy before the one at path. It comes back if there is none, and goes once that one
 // is known to be needed.
 func settle(path string) error {
-	if read(path+oldSuffix) == nil {
+	if readNote(path+oldSuffix) == nil {
 		return nil
 	}
 
-	switch c := read(path); {
+	switch c := readNote(path); {
 	case c == nil:
 		return rename(path+oldSuffix, path)
 	case !c.Pending:

@@ -1,6 +1,7 @@
 package safety
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -23,6 +24,8 @@ import (
 const Runbook = "https://github.com/typedfold/fold/blob/main/docs/guides/operating.md" +
 	"#take-rows-back-from-a-safety-copy"
 
+var errVanished = errors.New("it was removed while it was being made")
+
 // Config configures a Keeper.
 type Config struct {
 	Store store.Store
@@ -40,8 +43,8 @@ type Keeper struct {
 	path string // "" if the store can have no copy
 	wake task.Signal
 
-	current atomic.Pointer[Copy]
-	failure atomic.Pointer[failure]
+	current  atomic.Pointer[Copy]
+	failures failures
 	// used is Note.UsedWritten for the next permit.
 	used atomic.Int64
 	// taken is a confirmation that no commit has recorded yet.
@@ -61,12 +64,6 @@ type Keeper struct {
 	purged int64
 }
 
-// failure is the last thing that has gone wrong.
-type failure struct {
-	err error
-	at  time.Time
-}
-
 // Open returns the keeper of a store. Only a store in a directory on disk gets a copy.
 func Open(c Config) *Keeper {
 	k := &Keeper{Config: c}
@@ -83,31 +80,21 @@ func Open(c Config) *Keeper {
 }
 
 // State returns the copy, or nil. err is why the last one could not be made, compared or removed.
-func (k *Keeper) State() (c *Copy, err error) {
-	if f := k.failure.Load(); f != nil && time.Since(f.at) < Lifetime {
-		err = f.err
-	}
-	return k.current.Load(), err
-}
+func (k *Keeper) State() (c *Copy, err error) { return k.current.Load(), k.failures.err() }
 
 // HasCopy reports whether there is a copy. It is cheap enough for every commit.
 func (k *Keeper) HasCopy() bool { return k.current.Load() != nil }
 
 // refresh completes a change of the folders, which has ended with err. The caller holds mu.
 func (k *Keeper) refresh(err error) {
-	if err = errors.Join(err, settle(k.path)); err != nil {
-		k.fail("fold: can't update the safety copy", fmt.Errorf("update the safety copy: %w", err))
-	}
-	k.current.Store(read(k.path))
-	k.untidy = true
-}
+	k.report(updating, errors.Join(err, settle(k.path)))
 
-// fail records an error, and logs it unless it repeats the last one.
-func (k *Keeper) fail(message string, err error) {
-	last := k.failure.Swap(&failure{err, time.Now()})
-	if last == nil || time.Since(last.at) > time.Minute {
-		k.Log.Warn(message, "path", k.path, "err", err, "hint", "check the node's disk")
+	c := read(k.path)
+	if c == nil || !c.Pending {
+		k.report(comparing, nil)
 	}
+	k.current.Store(c)
+	k.untidy = true
 }
 
 // ExpectPermit tells the keeper Note.UsedWritten for the permit that the node is about to obey.
@@ -121,7 +108,7 @@ func (k *Keeper) BeforePermit(ctx context.Context, log kv.LogInfo, logChanged bo
 
 	facts, err := layout.FactsOf(k.Store)
 	if err != nil {
-		k.failToKeep(err)
+		k.report(making, err)
 		return
 	}
 	if hasRows, err := store.HasAny(k.Store, store.SpaceData); err == nil && !hasRows && facts.Cursor.IsNone() {
@@ -137,6 +124,7 @@ func (k *Keeper) BeforePermit(ctx context.Context, log kv.LogInfo, logChanged bo
 		Pending:     true,
 		LogChanged:  logChanged,
 		UsedWritten: k.used.Swap(0),
+		OwnWritten:  lastWritten,
 	})
 }
 
@@ -154,7 +142,7 @@ func (k *Keeper) keep(ctx context.Context, log kv.LogInfo, n Note) bool {
 
 	// While a copy is pending, the store is in the middle of an adoption, and is worth less than that copy.
 	isKept := func() bool {
-		c := read(k.path)
+		c := readNote(k.path)
 		return c != nil && (c.Pending || c.Cause == n.Cause && c.Recovery == n.Recovery)
 	}
 
@@ -166,12 +154,12 @@ func (k *Keeper) keep(ctx context.Context, log kv.LogInfo, n Note) bool {
 
 	if !isKept() { // an error does not matter if an overlapping process has made the copy
 		if ctx.Err() == nil {
-			k.failToKeep(err)
+			k.report(making, cmp.Or(err, errVanished))
 		}
 		return false
 	}
 
-	k.failure.Store(nil)
+	k.report(making, nil)
 	return true
 }
 
@@ -187,7 +175,7 @@ func (k *Keeper) export(ctx context.Context, n Note, isKept func() bool) error {
 		return err
 	}
 
-	if read(k.path) != nil {
+	if readNote(k.path) != nil {
 		if err := errors.Join(discard(k.path, oldSuffix), rename(k.path, k.path+oldSuffix)); err != nil {
 			return err
 		}
@@ -207,11 +195,6 @@ func (k *Keeper) eraseEarlierPurges(ctx context.Context, path string) error {
 		return err
 	}
 	return q.Closed(ctx)
-}
-
-func (k *Keeper) failToKeep(err error) {
-	k.fail("fold: can't make a safety copy; the recovery goes on without one",
-		fmt.Errorf("the last recovery has no safety copy: %w", err))
 }
 
 // announce logs the copy of a recovery that has ended.
@@ -244,16 +227,27 @@ type Confirming struct {
 	confirmation layout.Confirmation
 	log          kv.LogInfo
 
+	// yields is true if the confirmation is only inferred, and the copy of another recovery is in its way.
+	yields      bool
 	tried, kept bool
 }
 
 // BeginConfirmation begins an attempt. The caller must call End.
+//
+// An inferred confirmation may be an ordinary repair, so it never replaces a copy. Its changes then count as those of
+// any repair, and remove that copy if they may hide a purge.
 func (k *Keeper) BeginConfirmation(c layout.Confirmation, log kv.LogInfo) *Confirming {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 
-	k.confirming = true
-	return &Confirming{k: k, confirmation: c, log: log}
+	attempt := &Confirming{k: k, confirmation: c, log: log}
+	if c.Inferred && k.path != "" {
+		earlier := readNote(k.path)
+		attempt.yields = earlier != nil && earlier.Recovery != attempt.recovery()
+	}
+
+	k.confirming = !attempt.yields
+	return attempt
 }
 
 func (c *Confirming) recovery() string {
@@ -262,7 +256,12 @@ func (c *Confirming) recovery() string {
 
 // BeforeChange makes the copy at its first call.
 func (c *Confirming) BeforeChange(ctx context.Context) {
-	if !c.tried && c.k.path != "" {
+	switch {
+	case c.tried || c.k.path == "":
+	case c.yields:
+		c.k.Log.Info("fold: made no new safety copy, because the node has one and this may be an ordinary repair",
+			"path", c.k.path)
+	default:
 		c.kept = c.k.keep(ctx, c.log, Note{Cause: CauseConfirmation, Recovery: c.recovery()})
 	}
 	c.tried = true
@@ -278,7 +277,7 @@ func (c *Confirming) Changed(changes Changes, further bool) {
 		own.Removed += changes.Removed
 		own.Changed += changes.Changed
 		own.Added += changes.Added
-		own.Further = own.Further || further
+		own.Further = own.Further || further && !c.confirmation.Inferred
 		k.refresh(writeNote(k.path, own.Note))
 	}
 }

@@ -3,7 +3,6 @@ package safety
 import (
 	"context"
 	"errors"
-	"fmt"
 	"os"
 	"time"
 
@@ -50,38 +49,56 @@ func (k *Keeper) MayHavePurged(written int64) {
 
 func (k *Keeper) purge(written int64) {
 	k.purged = max(k.purged, written)
-	k.removePurged()
+	k.report(discarding, k.removePurged())
 	k.wake.Notify()
 }
 
-// removePurged discards the copies from before k.purged. The caller holds mu.
-func (k *Keeper) removePurged() {
-	isPurged := func(c *Copy) bool { return c != nil && k.purged > c.LogWritten }
-
-	if c := read(k.path); isPurged(c) {
-		k.remove(c, whyPurged)
-	} else if isPurged(read(k.path + oldSuffix)) {
-		k.refresh(discard(k.path, oldSuffix))
+// removePurged discards the copies from before k.purged. After an error, the task tries again. The caller holds mu.
+//
+// It does not matter whether a copy has a row at the purged key. If the key was deleted before the copy was made, the
+// files can still have its value.
+func (k *Keeper) removePurged() (err error) {
+	if k.purged == 0 {
+		return nil
 	}
 
-	if c := k.current.Load(); !isPurged(c) { // or else the removal has failed, and the task tries again
+	isPurged := func(c *Copy) bool { return c != nil && k.purged > c.LogWritten }
+	if isPurged(readNote(k.path)) {
+		err = k.remove(whyPurged)
+	} else if isPurged(readNote(k.path + oldSuffix)) {
+		err = discard(k.path, oldSuffix)
+		k.refresh(nil)
+	}
+
+	if err == nil {
 		k.purged = 0
 	}
+	return err
 }
 
 // remove discards the copy. The caller holds mu.
-func (k *Keeper) remove(c *Copy, why string) {
+func (k *Keeper) remove(why string) error {
+	c := read(k.path)
 	err := discardAll(k.path)
-	k.refresh(err)
-	if err != nil {
-		return
+	k.refresh(nil)
+	if err != nil || c == nil {
+		return err
 	}
 
 	log := k.Log.Warn
 	if why == whyExpired {
 		log = k.Log.Info
 	}
-	log("fold: removed the safety copy", "path", c.Path, "bytes", c.Bytes, "why", why)
+
+	attrs := []any{"path", c.Path, "bytes", c.Bytes, "why", why}
+	if c.Pending { // it has not been announced
+		attrs = append(attrs, "changes", "not counted; the recovery may have removed or changed rows")
+	}
+	if c.seemsFurther() {
+		attrs = append(attrs, "warning", FurtherText)
+	}
+	log("fold: removed the safety copy", attrs...)
+	return nil
 }
 
 // AddTo adds the task that compares and removes copies. caughtUp reports whether the store has all rows of its log.
@@ -101,17 +118,21 @@ func (k *Keeper) AddTo(g *task.Group, caughtUp func() bool) {
 
 // maintain does what is due, and reports whether there may be more to do later.
 func (k *Keeper) maintain(ctx context.Context, caughtUp func() bool) (again bool) {
-	if k.HasCopy() {
+	if k.needsChecks() {
 		k.check(caughtUp)
 	}
 	if c := k.current.Load(); c != nil && c.Pending && !time.Now().Before(k.compareAt) {
 		if err := k.conclude(ctx, c, caughtUp); err != nil && ctx.Err() == nil && !errors.Is(err, store.ErrLocked) {
 			k.compareAt = time.Now().Add(compareRetry)
-			k.fail("fold: can't compare the safety copy with the store; retrying",
-				fmt.Errorf("compare the safety copy with the store: %w", err))
+			k.report(comparing, err)
 		}
 	}
-	return !k.removeLeftovers() || k.HasCopy()
+	return !k.removeLeftovers() || k.needsChecks()
+}
+
+// needsChecks reports whether there is a copy, or a change of the folders to try again.
+func (k *Keeper) needsChecks() bool {
+	return k.HasCopy() || k.failures.has(updating) || k.failures.has(discarding)
 }
 
 // check removes the copy if its time has come. It reads the disk, since an operator or an overlapping process may have
@@ -121,16 +142,31 @@ func (k *Keeper) check(caughtUp func() bool) {
 	defer k.mu.Unlock()
 
 	k.recovering = k.recovering && (k.confirming || !caughtUp())
-	k.refresh(nil)
-	k.removePurged()
+	if k.failures.has(updating) || k.isOutdated() {
+		k.refresh(nil)
+	}
+	k.report(discarding, errors.Join(k.removePurged(), k.removeIfDue()))
+}
 
+// isOutdated reports whether the copy on disk differs from k.current.
+func (k *Keeper) isOutdated() bool {
+	known, found := k.current.Load(), readNote(k.path)
+	if known == nil || found == nil {
+		return known != found
+	}
+	return known.Note != found.Note
+}
+
+// removeIfDue discards a copy that is too old, or whose space the store needs. The caller holds mu.
+func (k *Keeper) removeIfDue() error {
 	switch c := k.current.Load(); {
 	case c == nil:
 	case !time.Now().Before(c.Expires()):
-		k.remove(c, whyExpired)
+		return k.remove(whyExpired)
 	case k.needsRoom(c):
-		k.remove(c, whyDiskLow)
+		return k.remove(whyDiskLow)
 	}
+	return nil
 }
 
 // needsRoom reports whether the store needs the disk space of the copy.
@@ -166,10 +202,10 @@ func (k *Keeper) conclude(ctx context.Context, c *Copy, caughtUp func() bool) er
 		return nil
 	}
 
-	k.failure.Store(nil)
 	if d.None() {
-		k.refresh(discard(k.path, ""))
-		return nil
+		err := discard(k.path, "")
+		k.refresh(nil)
+		return err
 	}
 
 	now.Pending = false
@@ -213,11 +249,11 @@ func (k *Keeper) removeLeftovers() bool {
 	for _, folder := range folders { // without the lock, since a commit may be waiting for that
 		err = errors.Join(err, os.RemoveAll(folder))
 	}
+	k.report(tidying, err)
 	if err == nil {
 		return true
 	}
 
-	k.fail("fold: can't remove a safety copy; retrying", fmt.Errorf("remove a safety copy: %w", err))
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.untidy = true

@@ -1,16 +1,20 @@
 package safety
 
 import (
+	"context"
+	"errors"
 	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/typedfold/fold/internal/capability"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -24,6 +28,15 @@ type folderStore struct {
 }
 
 func (s *folderStore) Info() store.Info { return store.Info{Path: s.dir} }
+
+func (s *folderStore) Export(context.Context, string) error { return errors.New("no export") }
+
+// logOf returns what k logs from now on.
+func logOf(k *Keeper) *strings.Builder {
+	log := &strings.Builder{}
+	k.Log = slog.New(slog.NewTextHandler(log, nil))
+	return log
+}
 
 func open(s *folderStore) *Keeper {
 	return Open(Config{Store: s, Log: slog.New(slog.DiscardHandler), DiskLow: func(_, _ uint64) bool { return false }})
@@ -52,10 +65,11 @@ func wantFolders(t *testing.T, k *Keeper, want ...string) {
 
 func TestFormatOfTheNote(t *testing.T) {
 	const released = `{"cause":"permit","recovery":"1 2 3","created":"2027-01-02T03:04:05Z","log_written":"4",` +
-		`"pending":true,"log_changed":true,"used_written":"5","removed":6,"changed":7,"added":8,"further":true}`
+		`"pending":true,"log_changed":true,"used_written":"5","own_written":"9",` +
+		`"removed":6,"changed":7,"added":8,"further":true}`
 	n := Note{
 		Cause: CausePermit, Recovery: "1 2 3", Created: time.Date(2027, 1, 2, 3, 4, 5, 0, time.UTC), LogWritten: 4,
-		Pending: true, LogChanged: true, UsedWritten: 5,
+		Pending: true, LogChanged: true, UsedWritten: 5, OwnWritten: 9,
 		Changes: Changes{Removed: 6, Changed: 7, Added: 8}, Further: true,
 	}
 
@@ -109,6 +123,82 @@ func TestAPurgeRemovesEachCopyFromBeforeIt(t *testing.T) {
 
 	k.Purged(21)
 	wantFolders(t, k)
+}
+
+func TestAnInferredConfirmationDoesNotHideAPurge(t *testing.T) {
+	dir := t.TempDir()
+	place(t, dir, "", Note{Recovery: "first", LogWritten: 10})
+	k := open(&folderStore{dir: dir})
+
+	attempt := k.BeginConfirmation(layout.Confirmation{Revision: 8, Inferred: true}, kv.LogInfo{})
+	attempt.BeforeChange(t.Context())
+	if _, err := k.State(); err != nil {
+		t.Errorf("got the error %q, want no attempt at a copy", err)
+	}
+
+	k.MayHavePurged(11)
+	attempt.End()
+	wantFolders(t, k)
+}
+
+func TestAFailureEndsWithASuccessfulRetry(t *testing.T) {
+	dir := t.TempDir()
+	k := open(&folderStore{dir: dir})
+
+	// A file is in the way of the earlier copy.
+	place(t, dir, oldSuffix, Note{Recovery: "first"})
+	testkit.Must(t, os.WriteFile(k.path, nil, 0o600))
+	k.refresh(nil)
+	k.report(discarding, errors.New("busy"))
+	k.report(tidying, errors.New("busy"))
+
+	k.maintain(t.Context(), func() bool { return false })
+	if _, err := k.State(); err == nil || strings.Contains(err.Error(), "busy") {
+		t.Errorf("got the error %v, want only that of the update", err)
+	}
+
+	testkit.Must(t, os.Remove(k.path))
+	wantFolders(t, k, "first")
+	if _, err := k.State(); err != nil {
+		t.Errorf("got the error %q after the retry, want none", err)
+	}
+}
+
+func TestAMissingCopyIsReportedBesideOtherFailures(t *testing.T) {
+	k := open(&folderStore{dir: t.TempDir()})
+	log := logOf(k)
+
+	k.report(tidying, errors.New("busy"))
+	for range 2 {
+		k.keep(t.Context(), kv.LogInfo{}, Note{})
+	}
+	if got := strings.Count(log.String(), "can't make a safety copy"); got != 1 {
+		t.Errorf("got the warning %d times, want once:\n%s", got, log)
+	}
+
+	wantFolders(t, k)
+	if _, err := k.State(); err == nil || err.Error() != "the last recovery has no safety copy: no export" {
+		t.Errorf("got the error %v, want only that of the export", err)
+	}
+}
+
+func TestACheckMeasuresOnlyACopyThatHasChanged(t *testing.T) {
+	dir := t.TempDir()
+	place(t, dir, "", Note{Recovery: "first"})
+	k := open(&folderStore{dir: dir})
+
+	before := testkit.Value(k.State())
+	wantFolders(t, k, "first")
+	if c := testkit.Value(k.State()); c != before {
+		t.Error("the keeper has read the whole copy again, want only its note")
+	}
+
+	testkit.Must(t, os.RemoveAll(k.path))
+	place(t, dir, "", Note{Recovery: "second"})
+	wantFolders(t, k, "second")
+	if c := testkit.Value(k.State()); c.Recovery != "second" || c.Bytes == 0 {
+		t.Errorf("got the copy %+v, want the second, with its size", c)
+	}
 }
 
 func TestACopyGoesWhenCommitsLackRoom(t *testing.T) {

@@ -115,7 +115,9 @@ func TestNoDomainIsClaimedWhileEvictedClaimsAreUnknown(t *testing.T) {
 	t.Parallel()
 	url := natstest.New(t).URL()
 	js := jetStreamAt(t, url)
-	bucket := testkit.Value(natskv.Open(testkit.Context(t), js, router.Bucket, natskv.BucketConfig{MaxAge: time.Hour}))
+	// With only a max age, the first node would know that so young a bucket has evicted nothing.
+	config := natskv.BucketConfig{MaxAge: time.Hour, MaxBytes: 64 << 20, DiscardOld: true}
+	bucket := testkit.Value(natskv.Open(testkit.Context(t), js, router.Bucket, config))
 	claim := &domainsv1.Domain{Host: "shop.example", Tenant: "acme"}
 	testkit.Value(domainsv1fold.NewDomainWriter(bucket).Put(testkit.Context(t), claim))
 	evictAll(t, js)

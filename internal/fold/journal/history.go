@@ -93,6 +93,11 @@ func (h *History) selects(key string) bool {
 	return h.query.selects(key) && !kv.Reserved(key) && tableOf(h.Tables, key) != nil
 }
 
+// Records reports whether the history has every change of a key that the store has applied after a revision.
+func (h *History) Records(key string, after uint64) bool {
+	return h.selects(key) && h.From.Revision <= after
+}
+
 func (q *Query) selects(key string) bool {
 	return strings.HasPrefix(key, q.Prefix) && (q.Takes == nil || q.Takes(key)) && (q.Owns == nil || q.Owns(key))
 }

@@ -55,6 +55,8 @@ type message struct {
 	owned, stored bool
 	// The store's journal has a delete or a purge of this value.
 	deleted, purged bool
+	// skipped is true if the journal shows that the store has never had this value.
+	skipped bool
 }
 
 func digestOf(value []byte, contentType string) [sha256.Size]byte {
@@ -75,6 +77,8 @@ type Step struct {
 
 	last  *message
 	value plan.Value // for Add and Change
+	// mayBeDeleted is true if the store has either deleted the bucket's value, or followed a mirror that skipped it.
+	mayBeDeleted bool
 }
 
 // Compare lists the bucket. s must stay open and unchanged while the result is used.
@@ -181,8 +185,11 @@ func (c *Comparison) Each(ctx context.Context, f func(Step) error) error {
 	for _, key := range c.unstored {
 		m := c.listed[key]
 		k := c.describe(m, c.source.head, c.source.rulesOf(key))
-		k.Doubt = m.at.Revision <= c.source.doubt || c.maySkip && !m.deleted
-		if err := f(Step{Key: key, Verdict: c.decide(key, k), last: m}); err != nil {
+		mayBeEvicted := m.at.Revision <= c.source.doubt
+		k.Doubt = mayBeEvicted || c.maySkip && !m.deleted
+
+		s := Step{Key: key, Verdict: c.decide(key, k), last: m, mayBeDeleted: !mayBeEvicted && !m.skipped}
+		if err := f(s); err != nil {
 			return err
 		}
 	}

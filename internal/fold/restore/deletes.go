@@ -11,7 +11,7 @@ import (
 
 // FindDeletes looks in the store's journal for the keys that were deleted after the bucket's value was written.
 // EachChange then repeats a purge as a purge. For a store that has followed a mirror, the journal is also the only
-// proof that a key was deleted. Nothing changes for a store without a journal.
+// proof that a key was deleted, or that it was not. Nothing changes for a store without a journal.
 func (c *Comparison) FindDeletes(ctx context.Context) error {
 	if len(c.unstored) == 0 {
 		return nil
@@ -30,12 +30,18 @@ func (c *Comparison) FindDeletes(ctx context.Context) error {
 		return err
 	}
 
+	for _, key := range c.unstored {
+		m := c.listed[key]
+		m.skipped = history.Records(key, m.at.Revision)
+	}
+
 	for _, change := range history.Changes {
 		m := c.listed[change.Key]
 		if IsLater(m.at, change.At, c.newLog) {
 			continue
 		}
 
+		m.skipped = false
 		isDelete := change.Op == kv.OpDelete || change.Op == kv.OpPurge
 		m.deleted = m.deleted || isDelete && !change.Repaired
 		m.purged = m.purged || change.Op == kv.OpPurge && c.Log.Markers.Rollup

@@ -110,6 +110,58 @@ func TestFirstUndone(t *testing.T) {
 	}
 }
 
+// newMirror is a mirror that was created after the node's last update.
+type newMirror struct {
+	*kvtest.Log
+	created time.Time
+}
+
+func (m newMirror) Info(ctx context.Context) (kv.LogInfo, error) {
+	info, err := m.Log.Info(ctx)
+	info.Created = m.created
+	info.Mirror = true
+	return info, err
+}
+
+func TestFirstUndoneOnARecreatedMirror(t *testing.T) {
+	day := runtime.JournalOptions{MaxAge: 24 * time.Hour, MaxBytes: 8 << 20}
+	minute := runtime.JournalOptions{MaxAge: time.Minute, MaxBytes: 8 << 20}
+
+	// The hub loses the writes in lost. It then gets those in skipped, which the old mirror does not copy.
+	for name, c := range map[string]struct {
+		journal             runtime.JournalOptions
+		lost, skipped, want string
+	}{
+		"nothing lost":                      {},
+		"a delete":                          {journal: day, lost: "b=", want: "route.t.b"},
+		"a delete without a journal":        {lost: "b=", want: "route.t.b"},
+		"a delete older than the journal":   {journal: minute, lost: "b=", want: "route.t.b"},
+		"a skipped write":                   {journal: day, lost: "a=1", skipped: "c=1"},
+		"a skipped write of a deleted key":  {journal: day, lost: "b=", skipped: "b=2"},
+		"a skipped write without a journal": {lost: "a=1", skipped: "c=1", want: "route.t.c"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withOptions(t, "test", runtime.Options{Journal: c.journal}, func(s *site) {
+				s.routes(s.log, "a=1 b=1 gone=1 gone=")
+				hub := s.log.Clone()
+				s.routes(s.log, c.lost)
+				s.routes(hub, c.skipped)
+
+				time.Sleep(time.Hour)
+				s.routes(hub, "copied=1")
+				s.routes(s.log, "copied=1")
+				s.routes(hub, "later=1")
+
+				checked := testkit.Value(kv.Prefixes("other."))
+				got, _, err := FirstUndone(s.Context(), s.store, newMirror{hub, time.Now()}, kv.AllKeys(), checked)
+				if got != c.want || err != nil {
+					s.Errorf("got %q and %v, want %q", got, err, c.want)
+				}
+			})
+		})
+	}
+}
+
 func TestNothingIsUndoneInAStoreThatNoRestoreTakes(t *testing.T) {
 	withSite(t, "test", kv.Scope{}, func(s *site) {
 		s.routes(s.log, "a=1")

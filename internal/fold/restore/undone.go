@@ -10,7 +10,8 @@ import (
 )
 
 // FirstUndone returns a key outside the checked scope that a store has changed or deleted after the bucket's message,
-// or "". Following the bucket would undo that change. listed counts the keys that it has read from the bucket.
+// or "". Following the bucket would undo that change. On a mirror, a key that the store lacks counts as deleted unless
+// the journal shows otherwise. listed counts the keys that it has read from the bucket.
 func FirstUndone(
 	ctx context.Context, s store.Store, b kv.Bucket, scope, checked kv.Scope,
 ) (key string, listed uint64, _ error) {
@@ -23,7 +24,7 @@ func FirstUndone(
 		return "", 0, err
 	}
 
-	// A journal that can't be read proves no delete, and must not keep the node stopped for good.
+	// A journal that can't be read counts as none, so that it does not keep the node stopped for good.
 	_ = c.FindDeletes(ctx)
 
 	err = c.Each(ctx, func(step Step) error {
@@ -35,8 +36,8 @@ func FirstUndone(
 	return key, uint64(len(c.listed)), errors.Join(err, ctx.Err())
 }
 
-// isUndone reports whether the bucket's value predates a change of the store. It leaves out what ends by itself: the
-// row of a session, and one that has expired.
+// isUndone reports whether the bucket's value may predate a change of the store. It leaves out what ends by itself:
+// the row of a session, and one that has expired.
 func (s Step) isUndone() bool {
 	switch s.Verdict {
 	case Change:
@@ -44,7 +45,7 @@ func (s Step) isUndone() bool {
 	case Delete:
 		return !s.last.owned && !s.Expired
 	case Unsure:
-		return s.last.deleted
+		return s.last.deleted || s.mayBeDeleted && !s.last.owned
 	}
 	return false
 }

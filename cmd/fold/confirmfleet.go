@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"strings"
 
 	"github.com/nats-io/nats.go"
@@ -12,6 +13,7 @@ import (
 	"github.com/typedfold/fold/internal/fold/ahead"
 	sides "github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/runtime/fleet"
+	"github.com/typedfold/fold/runtime/foldhttp"
 )
 
 // This file has the comparison of fold confirm's store with the other nodes.
@@ -89,8 +91,8 @@ func (x *confirmRun) compare(ctx context.Context) (_ ahead.Report, err error) {
 
 // judge returns the refusal that a comparison calls for, or nil.
 func (x *confirmRun) judge(r ahead.Report) error {
-	// A stopped store does not know its node's name, so the only missing node may be its own.
-	mayBeOwn := !x.live && len(r.Missing) == 1
+	// A stopped store does not know its node's name. If that node was killed, it may be the only missing one.
+	mayBeOwn := len(r.Missing) == 1 && x.wasKilled()
 
 	switch {
 	case len(r.Later) > 0:
@@ -109,6 +111,13 @@ func (x *confirmRun) judge(r ahead.Report) error {
 	return nil
 }
 
+// wasKilled reports whether the store's node has ended without closing. A node that closes removes its socket, and
+// leaves the roster.
+func (x *confirmRun) wasKilled() bool {
+	_, err := os.Lstat(foldhttp.SocketPath(x.Path))
+	return err == nil && !x.live
+}
+
 func (x *confirmRun) warnOfSkipped(r ahead.Report) {
 	if len(r.Missing) > 0 {
 		x.skip(fmt.Sprintf("node %s is missing, and was not compared; unless %s is its store, start it first",
@@ -119,8 +128,8 @@ func (x *confirmRun) warnOfSkipped(r ahead.Report) {
 			fit(r.Skipped, namesWidth))
 	}
 	if len(r.Unsure) > 0 {
-		x.skip("some keys were not compared, since a node that lacks one can't say whether it saw its delete, " +
-			"as with earlier releases; they will be as in " + x.Path + ", so check those of " + findingsText(r.Unsure))
+		x.skip("some keys were not compared on " + findingsText(r.Unsure) + ": one side lacks each key, and can't " +
+			"say whether it saw a delete; check these keys, since the nodes will take the rows of " + x.Path)
 	}
 }
 

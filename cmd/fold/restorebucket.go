@@ -310,12 +310,13 @@ func (r *restoreResult) text(verb string, n uint64) string {
 	const unsure = "left alone, since the store has neither a value nor proof of a delete"
 	line("unsure", r.Unsure, unsure, unsure)
 	line("owned", r.Owned, "left to its session", "left to their sessions")
-	filtered := ""
+	var oneFiltered, manyFiltered string
 	if r.ComparedWith == withOrigin {
-		filtered = ", or the mirror's filter applies"
+		oneFiltered = ", or is outside the mirror's filter"
+		manyFiltered = ", or are outside the mirror's filter"
 	}
-	line("outside", r.Outside, "left alone, since it is of no table or is an invalid key"+filtered,
-		"left alone, since they are of no table or are invalid keys"+filtered)
+	line("outside", r.Outside, "left alone, since it is of no table or is an invalid key"+oneFiltered,
+		"left alone, since they are of no table or are invalid keys"+manyFiltered)
 	line("rejected", r.Rejected, "whose newest value is not written, since the fold rejected it",
 		"whose newest values are not written, since the fold rejected them")
 	line("expired", r.Expired, "whose value is not written, since it has expired", "whose values are not written, since they have expired")

@@ -16,12 +16,14 @@ import (
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/natsperm"
+	"github.com/typedfold/fold/internal/sys/unixsock"
 	"github.com/typedfold/fold/internal/testkit"
 	naturalv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/internal/testkit/nodetest"
 	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/foldhttp"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -99,7 +101,6 @@ func TestConfirmRefusesTheStalerNode(t *testing.T) {
 	holdsAll(t, b.expect(t, cli.ExitOK, "confirm", staler.dir, "--dry-run", "--force"), "not compared")
 	holdsAll(t, b.expectAs(t, noObserver, cli.ExitOK, "confirm", staler.dir, "--dry-run"), "not compared", "observer")
 
-	// The only missing node may be that of a stopped store.
 	roster := testkit.Value(b.js.KeyValue(ctx, "test-fleet"))
 	testkit.Value(roster.PutString(ctx, "killed", `{"name":"killed","instance":"A"}`))
 	holdsAll(t, b.expect(t, cli.ExitFailed, "confirm", further.dir, "--yes"),
@@ -108,6 +109,10 @@ func TestConfirmRefusesTheStalerNode(t *testing.T) {
 	holdsAll(t, b.expect(t, cli.ExitFailed, "confirm", staler.dir, "--yes"), "node further")
 	b.start(staler)
 	testkit.Must(t, further.Close())
+	holdsAll(t, b.expect(t, cli.ExitFailed, "confirm", further.dir, "--dry-run"), "is missing", "killed")
+
+	// The missing node may be that of the stopped store, once that has the socket which a killed process leaves.
+	testkit.Must(t, testkit.Value(unixsock.Listen(ctx, foldhttp.SocketPath(further.dir))).Close())
 	holdsAll(t, b.expect(t, cli.ExitOK, "confirm", further.dir, "--dry-run"), "node killed is missing")
 	b.expect(t, cli.ExitOK, "fleet", "forget", "--bucket", "test", "killed")
 
@@ -144,8 +149,8 @@ func (w *tenants) putSites(tenant string, hosts ...string) {
 }
 
 // start starts a node of a tenant, and waits until it is in the roster.
-func (w *tenants) start(name, tenant, dir string) *keeper {
-	options := []fold.Option{nodetest.NoBallast, fold.Scope("site." + tenant + "."), fold.Join(name, nil)}
+func (w *tenants) start(name, tenant, dir string, options ...fold.Option) *keeper {
+	options = append(options, nodetest.NoBallast, fold.Scope("site."+tenant+"."), fold.Join(name, nil))
 	n := &keeper{dir: dir, DB: nodetest.Open(w.t, w.srv, dir, options...)}
 	n.awaitRoster(w.t)
 	return n
@@ -230,6 +235,22 @@ func TestPermitKeepsAnotherScopesDelete(t *testing.T) {
 	if testkit.Value(globex.Tables.Site.Has(ctx, revoked)) {
 		t.Error("the node serves the revoked row again")
 	}
+}
+
+func TestANodeInMemoryDoesNotHideOneThatStaysStopped(t *testing.T) {
+	w := newTenants(t)
+	w.putSites("acme", "a")
+	w.putSites("globex", "a")
+	acme := w.start("acme-1", "acme", t.TempDir())
+	w.start("globex-1", "globex", "", fold.InMemory())
+	w.start("globex-2", "globex", t.TempDir())
+
+	w.replace(t)
+	w.awaitStop(3)
+	w.expect(t, cli.ExitOK, "restore-bucket", acme.dir, "--keep-later", "--yes")
+	out := w.expect(t, cli.ExitOK, "adopt-log", "--fleet", acme.dir, "--dry-run")
+	holdsAll(t, out, "node globex-2 (such as site.globex.a)")
+	holdsNone(t, out, "globex-1")
 }
 
 func TestRestoreWarnsOfANewerNode(t *testing.T) {

@@ -39,14 +39,14 @@ func (f recovery) CompareStore(ctx context.Context, s ahead.Source) (ahead.Repor
 	if err := c.readStore(); err != nil {
 		return ahead.Report{}, err
 	}
-	rivals, err := c.findRivals(ctx)
+	peers, err := c.findPeers(ctx)
 	if err != nil {
 		return ahead.Report{}, err
 	}
 
-	byScope := map[string][]*rival{}
-	for _, r := range rivals {
-		byScope[r.scopeText()] = append(byScope[r.scopeText()], r)
+	byScope := map[string][]*peer{}
+	for _, p := range peers {
+		byScope[p.scopeText()] = append(byScope[p.scopeText()], p)
 	}
 	for _, scope := range slices.Sorted(maps.Keys(byScope)) {
 		if err := c.compareScope(ctx, scope, byScope[scope]); errors.Is(err, errUnfinished) {
@@ -56,12 +56,12 @@ func (f recovery) CompareStore(ctx context.Context, s ahead.Source) (ahead.Repor
 		}
 	}
 
-	for _, r := range rivals {
-		if len(r.later) > 0 {
-			c.report.Later = append(c.report.Later, ahead.Finding{Node: r.Name, Keys: r.later})
+	for _, p := range peers {
+		if len(p.later) > 0 {
+			c.report.Later = append(c.report.Later, ahead.Finding{Node: p.Name, Keys: p.later})
 		}
-		if len(r.unsure) > 0 {
-			c.report.Unsure = append(c.report.Unsure, ahead.Finding{Node: r.Name, Keys: r.unsure})
+		if len(p.unsure) > 0 {
+			c.report.Unsure = append(c.report.Unsure, ahead.Finding{Node: p.Name, Keys: p.unsure})
 		}
 	}
 	for _, names := range [][]string{c.report.Compared, c.report.Skipped, c.report.Unfinished} {
@@ -142,20 +142,20 @@ func (c *storeComparer) scan(
 
 // askAll returns the answers by instance, or errUnfinished unless each has given a valid one.
 func (c *storeComparer) askAll(
-	ctx context.Context, q question, rivals []*rival, valid func(*answer) bool,
+	ctx context.Context, q question, peers []*peer, valid func(*answer) bool,
 ) (map[string]*answer, error) {
 	var instances []string
-	for _, r := range rivals {
-		instances = append(instances, r.instance)
+	for _, p := range peers {
+		instances = append(instances, p.instance)
 	}
 	answers, err := c.collect(ctx, q, instances, instances, maxSilence)
 	if err != nil {
 		return nil, err
 	}
 
-	for _, r := range rivals {
-		if a := answers[r.instance]; a == nil || !valid(a) {
-			c.report.Unfinished = append(c.report.Unfinished, r.Name)
+	for _, p := range peers {
+		if a := answers[p.instance]; a == nil || !valid(a) {
+			c.report.Unfinished = append(c.report.Unfinished, p.Name)
 			err = errUnfinished
 		}
 	}
@@ -163,14 +163,14 @@ func (c *storeComparer) askAll(
 }
 
 // compareScope compares the store with the nodes of one scope.
-func (c *storeComparer) compareScope(ctx context.Context, text string, rivals []*rival) error {
+func (c *storeComparer) compareScope(ctx context.Context, text string, peers []*peer) error {
 	scope, err := c.scope, error(nil)
-	if !rivals[0].hasScope(c.scope) {
+	if !peers[0].hasScope(c.scope) {
 		scope, err = kv.ParseScope(text)
 	}
 	if err != nil { // a node abbreviates a scope that does not fit in its answer
-		for _, r := range rivals {
-			c.report.Skipped = append(c.report.Skipped, r.Name)
+		for _, p := range peers {
+			c.report.Skipped = append(c.report.Skipped, p.Name)
 		}
 		return nil
 	}
@@ -184,17 +184,17 @@ func (c *storeComparer) compareScope(ctx context.Context, text string, rivals []
 	if err != nil {
 		return err
 	}
-	theirs, err := c.askAll(ctx, q, rivals, func(a *answer) bool { return len(a.Sums) == len(ours.Sums) })
+	theirs, err := c.askAll(ctx, q, peers, func(a *answer) bool { return len(a.Sums) == len(ours.Sums) })
 	if err != nil {
 		return err
 	}
 
 	bounds := slices.Concat([]string{""}, split.Keys, []string{""})
 	for i, own := range ours.Sums {
-		bySum := map[uint64][]*rival{}
-		for _, r := range rivals {
-			if sum := theirs[r.instance].Sums[i]; sum != own && len(r.later) < ahead.MaxKeys {
-				bySum[sum] = append(bySum[sum], r)
+		bySum := map[uint64][]*peer{}
+		for _, p := range peers {
+			if sum := theirs[p.instance].Sums[i]; sum != own && len(p.later) < ahead.MaxKeys {
+				bySum[sum] = append(bySum[sum], p)
 			}
 		}
 		for _, alike := range bySum {
@@ -204,14 +204,14 @@ func (c *storeComparer) compareScope(ctx context.Context, text string, rivals []
 		}
 	}
 
-	for _, r := range rivals {
-		c.report.Compared = append(c.report.Compared, r.Name)
+	for _, p := range peers {
+		c.report.Compared = append(c.report.Compared, p.Name)
 	}
 	return nil
 }
 
 // compareSpan compares the store with nodes that have the same rows in a span. The first one lists them.
-func (c *storeComparer) compareSpan(ctx context.Context, in span, alike []*rival) error {
+func (c *storeComparer) compareSpan(ctx context.Context, in span, alike []*peer) error {
 	first := alike[0]
 	isValid := func(a *answer) bool {
 		return len(a.Keys) == len(a.Sums) && (a.Next == "" || keyOrder(a.Next, in.from) > 0)
@@ -238,7 +238,7 @@ func (c *storeComparer) compareSpan(ctx context.Context, in span, alike []*rival
 }
 
 // suspects returns the keys of a page that may be findings, each with the revision of the store's row or 0.
-func (c *storeComparer) suspects(ctx context.Context, in span, page *answer, alike []*rival) ([]write, error) {
+func (c *storeComparer) suspects(ctx context.Context, in span, page *answer, alike []*peer) ([]write, error) {
 	theirs := map[string]uint64{}
 	for i, key := range page.Keys {
 		theirs[key] = page.Sums[i]
@@ -250,7 +250,7 @@ func (c *storeComparer) suspects(ctx context.Context, in span, page *answer, ali
 		theirSum, isListed := theirs[key]
 		delete(theirs, key)
 
-		mayBeDeleted := func(r *rival) bool { return c.findingsFor(r, revision, 0) != nil }
+		mayBeDeleted := func(p *peer) bool { return c.findingsFor(p, revision, 0) != nil }
 		differs := isListed && theirSum != sum || !isListed && slices.ContainsFunc(alike, mayBeDeleted)
 		if differs && revision != 0 { // an imported row may have no revision to compare
 			suspects = append(suspects, write{Key: key, Revision: revision})
@@ -266,13 +266,19 @@ func (c *storeComparer) suspects(ctx context.Context, in span, page *answer, ali
 
 // findingsFor returns the node's list for a key with these revisions. It returns nil if the key is no finding, or if
 // that list is full.
-func (c *storeComparer) findingsFor(r *rival, ours, theirs uint64) *[]string {
+func (c *storeComparer) findingsFor(p *peer, ours, theirs uint64) *[]string {
 	k := c.own
 	k.Ours = ours
 	k.Theirs = theirs
-	k.Peer = r.received
+	k.Peer = p.received
 
-	list := map[ahead.Verdict]*[]string{ahead.Later: &r.later, ahead.Unsure: &r.unsure}[ahead.Judge(k)]
+	var list *[]string
+	switch ahead.Judge(k) {
+	case ahead.Later:
+		list = &p.later
+	case ahead.Unsure:
+		list = &p.unsure
+	}
 	if list == nil || len(*list) == ahead.MaxKeys {
 		return nil
 	}
@@ -280,7 +286,7 @@ func (c *storeComparer) findingsFor(r *rival, ours, theirs uint64) *[]string {
 }
 
 // judgeAll asks the first node for its revisions of the suspects, and records the findings of all nodes.
-func (c *storeComparer) judgeAll(ctx context.Context, suspects []write, alike []*rival) error {
+func (c *storeComparer) judgeAll(ctx context.Context, suspects []write, alike []*peer) error {
 	for page := range c.pages(suspects) {
 		q := question{Kind: askHeld}
 		for _, s := range page {
@@ -300,15 +306,15 @@ func (c *storeComparer) judgeAll(ctx context.Context, suspects []write, alike []
 	return nil
 }
 
-func (c *storeComparer) judge(ctx context.Context, ours write, theirs held, alike []*rival) error {
+func (c *storeComparer) judge(ctx context.Context, ours write, theirs held, alike []*peer) error {
 	lacksRevision := theirs.Sum != 0 && theirs.Revision == 0
 	if !theirs.Keeps || lacksRevision { // a confirmation leaves a table that drops evicted rows alone
 		return nil
 	}
 
 	var lists []*[]string
-	for _, r := range alike {
-		if list := c.findingsFor(r, ours.Revision, theirs.Revision); list != nil {
+	for _, p := range alike {
+		if list := c.findingsFor(p, ours.Revision, theirs.Revision); list != nil {
 			lists = append(lists, list)
 		}
 	}

@@ -111,9 +111,9 @@ func TestFormatOfAnswers(t *testing.T) {
 }
 
 func TestFormatOfRecovery(t *testing.T) {
-	e := entry{Name: "n1", Instance: "AB2", place: place{Scope: "5c", Log: 1}}
+	e := entry{Name: "n1", Instance: "AB2", place: place{Scope: "5c", Log: 1, InMemory: true}}
 	releasedJSON(t, "a node's place in the roster", e,
-		`{"name":"n1","instance":"AB2","version":"","scope_sum":"5c","log":1}`)
+		`{"name":"n1","instance":"AB2","version":"","scope_sum":"5c","log":1,"in_memory":true}`)
 	testkit.Released(t, "the sum of a scope", scopeSum(testkit.Value(kv.Prefixes("b.", "a."))), "8d84c7d9008fb602")
 
 	releasedJSON(t, "a question about coverage", question{Kind: askServes, Coverage: true},

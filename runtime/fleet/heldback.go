@@ -24,7 +24,9 @@ func (f recovery) HeldBack(ctx context.Context, p ahead.Permit) (holds ahead.Hol
 	if err != nil {
 		return holds, err
 	}
-	nodes = slices.DeleteFunc(nodes, func(n Node) bool { return !n.stoppedByChangedLog() || n.hasScope(p.Checked) })
+	nodes = slices.DeleteFunc(nodes, func(n Node) bool {
+		return !n.stoppedByChangedLog() || n.hasScope(p.Checked) || n.place.InMemory
+	})
 
 	type kind struct {
 		scope   string
@@ -32,18 +34,18 @@ func (f recovery) HeldBack(ctx context.Context, p ahead.Permit) (holds ahead.Hol
 		applied uint64
 	}
 	kindOf := func(n Node) kind { return kind{n.Scope, n.place.Log, n.Applied} }
-	speakers := map[kind]string{}
+	representatives := map[kind]string{}
 	var instances []string
 	for _, n := range nodes {
-		if speakers[kindOf(n)] == "" {
-			speakers[kindOf(n)] = n.instance
+		if representatives[kindOf(n)] == "" {
+			representatives[kindOf(n)] = n.instance
 			instances = append(instances, n.instance)
 		}
 	}
 
 	answers := f.askAboutPermit(ctx, p, instances)
 	for _, n := range nodes {
-		switch a := answers[speakers[kindOf(n)]]; {
+		switch a := answers[representatives[kindOf(n)]]; {
 		case a == nil:
 			holds.Unknown = append(holds.Unknown, n.Name)
 		case len(a.Keys) > 0:
@@ -102,14 +104,11 @@ func (r *responder) answerPermit(ctx context.Context, q request) {
 var errNoPermitNeeded = errors.New("the node does not wait for this permit")
 
 func (r *responder) uncheckedKey(ctx context.Context, q question) (string, error) {
+	f := follower.Of(r.fold)
 	stop := r.fold.Err()
 	isStopped := errors.Is(stop, kv.ErrLogReplaced) || errors.Is(stop, kv.ErrLogRewound)
-	if !isStopped || q.Head == nil {
+	if !isStopped || q.Head == nil || capability.Of(f.Store()).InMemory {
 		return "", errNoPermitNeeded
-	}
-	f := follower.Of(r.fold)
-	if capability.Of(f.Store()).InMemory {
-		return "", nil
 	}
 
 	checked, err := kv.ParseScope(q.Checked)

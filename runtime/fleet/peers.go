@@ -8,6 +8,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
+	"github.com/typedfold/fold/internal/capability"
 	"github.com/typedfold/fold/internal/fold/ahead"
 	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/fold/settle"
@@ -31,6 +32,8 @@ type place struct {
 	Scope string `json:"scope_sum,omitempty"`
 	// Log is the creation time of the node's bucket or mirror.
 	Log int64 `json:"log,omitempty"`
+	// InMemory is true if the node has no store on disk, and so needs no permit.
+	InMemory bool `json:"in_memory,omitempty"`
 }
 
 func scopeSum(s kv.Scope) string { return fmt.Sprintf("%016x", xxhash.Sum64String(s.String())) }
@@ -38,7 +41,7 @@ func scopeSum(s kv.Scope) string { return fmt.Sprintf("%016x", xxhash.Sum64Strin
 // place does not read the store, which may hang.
 func (r *responder) place() place {
 	f := follower.Of(r.fold)
-	return place{Scope: scopeSum(f.Scope()), Log: f.LogCreated()}
+	return place{Scope: scopeSum(f.Scope()), Log: f.LogCreated(), InMemory: capability.Of(f.Store()).InMemory}
 }
 
 // coverage is the part of a log that a node has certainly applied. Its last three fields are as in layout.Received.
@@ -71,8 +74,8 @@ func receivedBy(s store.Store) (layout.Received, error) {
 	return received, cmp.Or(err, snap.Close())
 }
 
-// rival is a running node that would take the store's rows.
-type rival struct {
+// peer is a running node that would take the store's rows.
+type peer struct {
 	Node
 	// received is nil for a node of an earlier release.
 	received      *layout.Received
@@ -96,9 +99,9 @@ func (n Node) hasScope(scope kv.Scope) bool {
 	return n.Missing || n.Unreachable || n.scopeText() == scope.String()
 }
 
-// findRivals returns the running nodes to compare the store with, and reports those that did not answer. A store
+// findPeers returns the running nodes to compare the store with, and reports those that did not answer. A store
 // without a scope also serves the nodes that have one.
-func (c *storeComparer) findRivals(ctx context.Context) ([]*rival, error) {
+func (c *storeComparer) findPeers(ctx context.Context) ([]*peer, error) {
 	nodes, err := c.Nodes(ctx)
 	if err != nil {
 		return nil, err
@@ -130,7 +133,7 @@ func (c *storeComparer) findRivals(ctx context.Context) ([]*rival, error) {
 }
 
 // askCoverage returns those of the nodes that follow the store's log, with what they have received of it.
-func (c *storeComparer) askCoverage(ctx context.Context, nodes []*Node) (rivals []*rival, _ error) {
+func (c *storeComparer) askCoverage(ctx context.Context, nodes []*Node) (peers []*peer, _ error) {
 	// Asked about a head, a node of an earlier release at least names its mirror.
 	answers, err := c.askEach(ctx, question{Kind: askServes, Head: &settle.Head{Log: c.log}, Coverage: true}, nodes)
 	if err != nil {
@@ -144,11 +147,11 @@ func (c *storeComparer) askCoverage(ctx context.Context, nodes []*Node) (rivals 
 			continue
 		}
 
-		r := &rival{Node: *n}
+		p := &peer{Node: *n}
 		log := c.opened.Created.UnixNano()
 		mayHaveMissed := slices.Contains(n.Problems, "FoldUnconfirmed")
 		if has := a.Coverage; has != nil {
-			r.received = &layout.Received{Settled: has.Settled, CompleteTo: has.CompleteTo, MissedTo: has.MissedTo}
+			p.received = &layout.Received{Settled: has.Settled, CompleteTo: has.CompleteTo, MissedTo: has.MissedTo}
 			log = has.Log
 			mayHaveMissed = has.MissedTo != 0
 		} else if a.Mirror != nil {
@@ -157,8 +160,8 @@ func (c *storeComparer) askCoverage(ctx context.Context, nodes []*Node) (rivals 
 
 		// A node of a narrower scope that has missed nothing takes no artifact.
 		if cmp.Or(log, c.log) == c.log && (n.hasScope(c.scope) || mayHaveMissed) {
-			rivals = append(rivals, r)
+			peers = append(peers, p)
 		}
 	}
-	return rivals, nil
+	return peers, nil
 }

@@ -45,7 +45,7 @@ func (f *Fold) describeSafety(cfg *follower.Config) {
 }
 
 // keepSafetyCopy maintains the safety copy until Close, even if the fold stops.
-func (f *Fold) keepSafetyCopy() { f.follower.Safety().AddTo(task.Of(f), f.follower.HasLogsRows) }
+func (f *Fold) keepSafetyCopy() { f.follower.Safety().AddTo(task.Of(f), f.follower.IsCaughtUp) }
 
 // safetyCopy returns Status.SafetyCopy.
 func (f *Fold) safetyCopy() *SafetyCopyStatus {

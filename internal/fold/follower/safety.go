@@ -28,8 +28,8 @@ func (f *Follower) Safety() *safety.Keeper { return f.cfg.Safety }
 // Safety lets a repair ask for a safety copy.
 func (in injector) Safety() *safety.Keeper { return in.f.Safety() }
 
-// HasLogsRows reports whether the store has caught up with the log that the bucket has now.
-func (f *Follower) HasLogsRows() bool {
+// IsCaughtUp reports whether the store has caught up with the log that the bucket has now.
+func (f *Follower) IsCaughtUp() bool {
 	s := f.Status()
 	return s.Phase == machine.PhaseWatching && s.watch != nil && !s.CatchingUp && !s.logChanged && s.Err == nil
 }

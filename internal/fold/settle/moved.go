@@ -1,6 +1,8 @@
 package settle
 
 import (
+	"slices"
+
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -17,10 +19,8 @@ const (
 	NoMove Move = iota
 	// ToMirror means that the log is a mirror, and contradicts nothing that the node has applied.
 	ToMirror
-	// ToOrigin means that the log is older than the node's, and has a message that the node has applied.
+	// ToOrigin means that the log is older than the node's, and contradicts nothing that the node has applied.
 	ToOrigin
-	// ToOlder is like ToOrigin, but the log has none of the sampled messages any more.
-	ToOlder
 )
 
 // MayHaveMoved reports whether the samples are worth reading for [LikelyMove]. A re-created bucket is newer than the
@@ -33,20 +33,15 @@ func MayHaveMoved(s protocol.LogSeen, isMirror bool) bool {
 
 // LikelyMove returns the move that would explain what a node has seen of a log.
 func LikelyMove(s protocol.LogSeen, isMirror bool) Move {
-	found := map[protocol.SampleFound]bool{s.AtCursor: true}
-	for _, sample := range s.Samples {
-		found[sample] = true
-	}
+	contradicts := s.AtCursor == protocol.SampleDiffers || slices.Contains(s.Samples, protocol.SampleDiffers)
 
 	switch {
-	case !MayHaveMoved(s, isMirror), found[protocol.SampleDiffers]:
+	case !MayHaveMoved(s, isMirror), contradicts:
 		return NoMove
 	case isMirror:
 		return ToMirror
-	case found[protocol.SampleMatches]:
-		return ToOrigin
 	}
-	return ToOlder
+	return ToOrigin
 }
 
 // MovedError is a *kv.LogChangedError that a move would explain.
@@ -61,13 +56,9 @@ func (e *MovedError) Unwrap() error { return e.LogChangedError }
 
 // Why returns the likely cause.
 func (e *MovedError) Why() string {
-	switch e.Move {
-	case ToMirror:
+	if e.Move == ToMirror {
 		return "the bucket is a mirror that the fold has not followed before, " +
 			"so the node has probably moved to it from the origin or from another mirror, unless the mirror was replaced"
-	case ToOrigin:
-		return "the bucket has the fold's messages but is older than the one that the fold has followed, " +
-			"so the node has probably moved from a mirror to its origin"
 	}
 	return "the bucket is older than the one that the fold has followed, " +
 		"so the node has probably moved from a mirror to its origin, or to the NATS of another environment"

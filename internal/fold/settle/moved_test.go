@@ -27,7 +27,7 @@ func TestLikelyMove(t *testing.T) {
 		"the mirror of a re-created origin":     {newer, 9, true, absent, differs, NoMove},
 		"the origin":                            {older, 9, false, matches, absent, ToOrigin},
 		"the origin, after an overwrite":        {older, 9, false, absent, matches, ToOrigin},
-		"the origin, after many overwrites":     {older, 9, false, absent, absent, ToOlder},
+		"the origin, after many overwrites":     {older, 9, false, absent, absent, ToOrigin},
 		"an older bucket with other messages":   {older, 9, false, differs, absent, NoMove},
 		"an older bucket that lacks the cursor": {older, 2, false, absent, absent, NoMove},
 	} {

@@ -179,7 +179,7 @@ func (e *exporter) accept(name string) string {
 	return ""
 }
 
-// membership returns one in no group yet, which replies to a request with the result of answer.
+// membership returns a membership that has joined no group yet. It replies to each request with the result of answer.
 func (e *exporter) membership(answer func(name string) string) *membership {
 	return &membership{nc: e.JS.Conn(), handle: func(m *nats.Msg) {
 		// The sender chooses the reply's subject, which could be one that only this node may write to.

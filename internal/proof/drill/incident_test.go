@@ -61,6 +61,49 @@ func TestIncidents(t *testing.T) {
 	}
 }
 
+func TestANewerNodeHasANarrowerScope(t *testing.T) {
+	testkit.Long(t)
+	t.Parallel()
+	for _, kind := range []incidentKind{recreated, restored} {
+		t.Run(string(kind), func(t *testing.T) {
+			t.Parallel()
+			in := newIncident(t, kind)
+			wide := in.add("wide", in.hub, "")
+			narrow := in.add("narrow", in.hub, "route.acme.")
+			in.write("acme", "changed")
+			in.backUp()
+
+			in.write("acme", "revoked")
+			in.write("globex", "new")
+			in.start(wide, narrow)
+			in.catchUp()
+			in.stop(wide)
+
+			in.delete("acme", "revoked")
+			in.write("acme", "changed")
+			in.catchUp()
+			in.happen()
+			in.start(wide)
+			in.awaitStopped(in.hub)
+
+			in.run(narrow, "lost-bucket.md", "restore-bucket")
+			store := "STORE=" + shell.Quote(wide.dir)
+			preview := in.hub.shell.sh(store + `; fold restore-bucket "$STORE" route.acme. --keep-later --dry-run`)
+			in.contains(preview, "Would write 1 change", "that the bucket lacks: route.acme.revoked")
+			in.hub.shell.runbookWith("A newer node has a narrower scope", 0, store, 0)
+			in.run(wide, "lost-bucket.md", "adopt-log --fleet")
+			if len(in.refusals) > 0 {
+				t.Fatalf("got the refusals %q, want none", in.refusals)
+			}
+
+			for _, m := range in.members {
+				in.await(m.name+" follows the bucket", time.Minute, func() bool { return isWell(m.db.Status()) })
+				in.wantAllChanges(m)
+			}
+		})
+	}
+}
+
 var tenants = []string{"acme", "globex"}
 
 // play starts a fleet, changes rows while its nodes stop one after another, and causes the incident. Without wide,
@@ -79,8 +122,8 @@ func (in *incident) play(r *rand.Rand, wide bool) {
 	in.add("globex-1", in.hub, globex)
 	in.add("globex-2", in.hub, globex)
 
-	// Each node applies the changes up to its last round. The manual can't combine a store with a further one of a
-	// narrower scope, so one of the widest sees them all.
+	// Each node applies the changes up to its last round, and one of the widest sees them all. Otherwise the manual
+	// has another step, which TestANewerNodeHasANarrowerScope takes.
 	last := map[*member]int{}
 	for _, m := range in.members {
 		last[m] = r.IntN(rounds + 1)

@@ -266,7 +266,7 @@ func TestRestoreWarnsOfANewerNode(t *testing.T) {
 	w.awaitStop(1)
 	const further, writtenBack = "node newer has the same scope", "already have been written back"
 	out := w.expect(t, cli.ExitOK, "restore-bucket", older.dir, "--keep-later", "--dry-run")
-	holdsAll(t, out, further)
+	holdsAll(t, out, further, "on that node first")
 	holdsNone(t, out, writtenBack)
 
 	holdsNone(t, w.expect(t, cli.ExitOK, "restore-bucket", newer.dir, "--keep-later", "--yes"), further, writtenBack)
@@ -277,6 +277,21 @@ func TestRestoreWarnsOfANewerNode(t *testing.T) {
 	w.expect(t, cli.ExitOK, "adopt-log", "--fleet", newer.dir, "--yes")
 	w.remove(t, "site.acme.a")
 	holdsAll(t, w.expect(t, cli.ExitOK, "restore-bucket", older.dir, "--keep-later", "--dry-run"), "has its permit")
+}
+
+func TestRestoreSaysThatItWritesDespiteANewerNode(t *testing.T) {
+	w := newTenants(t)
+	w.putSites("acme", "a")
+	older := w.start("older", "acme", t.TempDir())
+	newer := w.start("newer", "acme", t.TempDir())
+	testkit.Must(t, older.Close())
+	testkit.Must(t, newer.Tables.Site.Delete(testkit.Context(t), naturalv1fold.SiteKey{Tenant: "acme", Host: "a"}))
+
+	w.replace(t)
+	w.awaitStop(1)
+	out := w.expect(t, cli.ExitOK, "restore-bucket", older.dir, "--keep-later", "--yes")
+	holdsAll(t, out, "node newer has the same scope", "writing anyway", "#you-used-the-wrong-node", "Wrote 1 change")
+	holdsNone(t, out, "on that node first")
 }
 
 // newSite returns a hub with the bucket, and a site whose mirror has a filter unless that is "". At the site, the user

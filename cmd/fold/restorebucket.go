@@ -154,8 +154,8 @@ func (p *program) restoreBucket(ctx context.Context, f *restoreFlags, path strin
 		return err
 	}
 	if c.Unrelated && len(r.Add)+len(r.Change) > 0 {
-		fmt.Fprintln(p.Stderr, "fold: warning: the bucket has none of the store's messages; "+
-			"make sure that the store is not of another environment")
+		fmt.Fprintln(p.Stderr, "fold: warning: the bucket has none of the store's messages, "+
+			"which is expected if it was re-created; make sure that the store is not of another environment")
 	}
 	if len(r.Add) > 0 && !f.overwrite {
 		if err := p.warnOfCompaction(ctx, c, x, r.Add); err != nil {
@@ -164,7 +164,7 @@ func (p *program) restoreBucket(ctx context.Context, f *restoreFlags, path strin
 	}
 	total := uint64(len(r.Add) + len(r.Change) + len(r.Delete))
 	if total > 0 && !f.overwrite {
-		if err := p.warnOfNewerStores(ctx, x, c.Log, r); err != nil {
+		if err := p.warnOfNewerStores(ctx, f, x, c.Log, r); err != nil {
 			return err
 		}
 	}

@@ -22,7 +22,9 @@ import (
 const askTime = 5 * time.Second
 
 // warnOfNewerStores warns if the rows were already written back, or if a stopped node is further than the store.
-func (p *program) warnOfNewerStores(ctx context.Context, x *pair, log kv.LogInfo, r *restoreResult) error {
+func (p *program) warnOfNewerStores(
+	ctx context.Context, f *restoreFlags, x *pair, log kv.LogInfo, r *restoreResult,
+) error {
 	facts, err := layout.FactsOf(x.store)
 	if err != nil {
 		return err
@@ -37,9 +39,14 @@ func (p *program) warnOfNewerStores(ctx context.Context, x *pair, log kv.LogInfo
 	}
 
 	if further := x.furtherNodes(ctx, facts); len(further) > 0 {
-		p.printWarning(fmt.Sprintf("node %s has the same scope and is at revision %d, but this store only at %d; "+
-			"run the command on that node first, or its later writes and deletes may be undone",
-			further[0].Name, further[0].Applied, facts.Cursor.Revision()))
+		advice := "run the command on that node first, or its later writes and deletes may be undone"
+		if f.yes && !f.dryRun {
+			advice = "writing anyway because of --yes, which may undo that node's later writes and deletes; " +
+				"unless that node was written back first, see docs/guides/lost-bucket.md#you-used-the-wrong-node " +
+				"before you run fold adopt-log"
+		}
+		p.printWarning(fmt.Sprintf("node %s has the same scope and is at revision %d, but this store only at %d; %s",
+			further[0].Name, further[0].Applied, facts.Cursor.Revision(), advice))
 	}
 	return nil
 }

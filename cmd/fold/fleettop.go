@@ -110,6 +110,10 @@ func (f fleetFrame) lines(terminal int) (lines []string, tones []health) {
 	if nodes := f.unmatchedCounts(); len(nodes) > 0 {
 		add(healthy, "updates of no table: %s", fit(nodes, width-21))
 	}
+	further := slices.DeleteFunc(slices.Clone(f.Nodes), func(n fleet.Node) bool { return !n.Further })
+	if len(further) > 0 {
+		add(troubled, "later changes in a safety copy (see fold status): %s", fit(namesOf(further), width-50))
+	}
 	f.addRoles(width, add)
 	for _, c := range causes {
 		for line := range strings.Lines(f.note(c, groups[c], width)) {

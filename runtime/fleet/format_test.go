@@ -102,6 +102,8 @@ func TestFormatOfAnswers(t *testing.T) {
 
 	releasedJSON(t, "a node with keys of no table", Node{Name: "n1", Unmatched: 3},
 		`{"name":"n1","applied":"0","unmatched":3}`)
+	releasedJSON(t, "a node whose safety copy has later changes", Node{Name: "n1", Further: true},
+		`{"name":"n1","applied":"0","further":true}`)
 
 	serving := []protocol.Serving{
 		protocol.ServingUnknown, protocol.ServingYes, protocol.ServingBehind, protocol.ServingOther,

@@ -375,7 +375,7 @@ func (r *responder) describe(s *runtime.Status) Node {
 }
 
 // status describes the node. If full is true it adds its elections and sessions, the numbers of rows and of unmatched
-// updates, and a rejected key.
+// updates, the warning of its safety copy, and a rejected key.
 func (r *responder) status(ctx context.Context, full bool) Node {
 	s := r.fold.Status()
 	n := r.describe(&s)
@@ -384,6 +384,7 @@ func (r *responder) status(ctx context.Context, full bool) Node {
 		for _, updates := range s.Unmatched {
 			n.Unmatched += updates
 		}
+		n.Further = s.SafetyCopy != nil && s.SafetyCopy.Further
 	}
 	if s.Stuck != nil && s.Stuck.Part == runtime.StuckCommit { // a read may hang too
 		return n

@@ -48,13 +48,16 @@ type Comparison struct {
 type Difference struct {
 	Key   string   `json:"key"`
 	Nodes []string `json:"nodes"`
-	// Have is the revision that they hold, or 0 for no row. Want is the bucket's, or that of most nodes if the bucket has
-	// evicted the key. If the two are equal, the values differ.
+	// Have is the revision that they hold, or 0 for no row. Want is the bucket's, or the newest on any node if the
+	// bucket has evicted the key. If the two are equal, the values differ.
 	Have uint64 `json:"have,string"`
 	Want uint64 `json:"want,string"`
 	// Rejection is set if the nodes hold the key's newest value, but reject it. Have is then the revision that their reads
 	// return, and Want the newest that any node returns. For the nodes in Comparison.Partial, Have is unknown and 0.
 	Rejection *RejectReason `json:"rejection,omitempty"`
+	// KeptBy is set if the bucket has evicted the key. It names the nodes that hold Want, and so the value's only
+	// copies. If Have is 0, Nodes have either missed that write, or applied a delete that KeptBy have missed.
+	KeptBy []string `json:"kept_by,omitempty"`
 }
 
 // RejectReason is why the first node of a Difference rejects a value. Its fields are those of Node, and empty if it did not answer.
@@ -312,6 +315,11 @@ func (c *comparer) checkPage(ctx context.Context, keys []string) (found []Differ
 			ofKey = c.servedDifferences(keys[i], heldBy)
 		} else {
 			ofKey = differencesFrom(want, keys[i], c.nodes, heldBy)
+			if isEvicted := e.Op != kv.OpPut && want.Revision != 0; isEvicted {
+				for j := range ofKey {
+					ofKey[j].KeptBy = c.holders(want, heldBy)
+				}
+			}
 		}
 		if len(ofKey) > 0 {
 			found, wrong = append(found, ofKey...), append(wrong, keys[i])
@@ -334,23 +342,39 @@ func differencesFrom(want held, key string, nodes []Node, heldBy func(Node) held
 	return found
 }
 
-// expected returns what a node should hold for a key whose last message is e. For an evicted key that is what most nodes
-// hold. It returns false if their table drops such rows, which each node does in its own time.
+// holders returns the names of the nodes that have want.
+func (c *comparer) holders(want held, heldBy func(Node) held) (names []string) {
+	for _, n := range c.nodes {
+		if heldBy(n).Sum == want.Sum {
+			names = append(names, n.Name)
+		}
+	}
+	return names
+}
+
+// expected returns what a node should hold for a key whose last message is e. For an evicted key that is the newest
+// revision on any node, since most nodes may have missed it. A majority decides only among the values of that revision.
+// It returns false if their table drops such rows, which each node does in its own time.
 func (c *comparer) expected(e kv.Entry, heldBy func(Node) held) (want held, ok bool) {
 	if e.Op == kv.OpPut {
 		return held{Revision: e.Version.Seq(), Sum: keySum(e.Key, e.Version.Seq(), e.Value)}, true
 	}
-	mayBeEvicted := e.Key == "" && eviction.Of(c.opened.Retention).Evicts()
+
+	// The limit that evicted a row may have been removed since.
+	keptByAll := !slices.ContainsFunc(c.nodes, func(n Node) bool { return heldBy(n).Revision == 0 || !heldBy(n).Keeps })
+	mayBeEvicted := e.Key == "" && (keptByAll || eviction.Of(c.opened.Retention).Evicts())
 	if e.Op != kv.OpAgedOut && !mayBeEvicted {
 		return held{}, true
 	}
+
 	votes := map[uint64]int{}
 	for _, n := range c.nodes {
 		h := heldBy(n)
 		if !h.Keeps {
 			return held{}, false
 		}
-		if votes[h.Sum]++; cmp.Or(cmp.Compare(votes[h.Sum], votes[want.Sum]), cmp.Compare(h.Revision, want.Revision)) > 0 {
+		votes[h.Sum]++
+		if cmp.Or(cmp.Compare(h.Revision, want.Revision), cmp.Compare(votes[h.Sum], votes[want.Sum])) > 0 {
 			want = h
 		}
 	}

@@ -96,7 +96,8 @@ func TestVerifyFindsWrongRowsUnderWrites(t *testing.T) {
 		kv.Update{Key: routeKey(2), Op: kv.OpDelete},
 		kv.Update{Key: routeKey(3), Op: kv.OpPut, Version: kv.Revision(1), Value: routeValue(3, "a")},
 		kv.Update{Key: "route.u.1", Op: kv.OpPut, Version: kv.Revision(1 << 40)})
-	want := "[{route.t.1 [b] 2 2 <nil>} {route.t.2 [b] 0 3 <nil>} {route.t.3 [b] 1 4 <nil>} {route.u.1 [b] 1099511627776 0 <nil>}]"
+	want := "[{route.t.1 [b] 2 2 <nil> []} {route.t.2 [b] 0 3 <nil> []} {route.t.3 [b] 1 4 <nil> []} " +
+		"{route.u.1 [b] 1099511627776 0 <nil> []}]"
 	if got := fmt.Sprint(w.verifyAll(3).Differences); got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}
@@ -138,10 +139,45 @@ func TestVerifyFindsANodeWithoutEvictedRows(t *testing.T) {
 		testkit.Must(t, err)
 		testkit.Must(t, s.Purge(w.ctx))
 		plant(t, empty, lost...)
-		if c := w.verify(); len(c.Differences) != maxDifferences || !c.More || fmt.Sprint(c.Differences[0]) != "{route.t.0 [empty] 0 1 <nil>}" {
+		if c := w.verify(); len(c.Differences) != maxDifferences || !c.More || fmt.Sprint(c.Differences[0]) != "{route.t.0 [empty] 0 1 <nil> [a]}" {
 			t.Errorf("%+v", c)
 		}
 	})
+}
+
+func TestVerifyPrefersTheNewestEvictedRowToTheMajority(t *testing.T) {
+	const stale, wrong = "{route.t.0 [a b] 1 4 <nil> [c]}", "{route.t.1 [a] 2 2 <nil> [b c]}"
+	tests := map[string]struct {
+		maxAge time.Duration
+		want   string
+	}{
+		"with a max age":    {time.Hour, "[" + stale + " " + wrong + " {route.t.2 [a b] 0 3 <nil> [c]}]"},
+		"after its removal": {0, "[" + stale + " " + wrong + " {route.t.2 [c] 3 0 <nil> []}]"},
+	}
+	for name, test := range tests {
+		t.Run(name, func(t *testing.T) {
+			natstest.Virtual(t, func(t *testing.T) {
+				w := newWorld(t, natskv.BucketConfig{MaxAge: test.maxAge})
+				a, b := w.node("a", nodeConfig{}), w.node("b", nodeConfig{})
+				w.node("c", nodeConfig{})
+				w.fill(3)
+				w.expect(w.put("0", "newer"), nil, "3 applied")
+				testkit.Must(t, testkit.Value(w.js.Stream(w.ctx, "KV_test")).Purge(w.ctx))
+
+				for _, n := range []*testNode{a, b} {
+					plant(t, n,
+						kv.Update{Key: routeKey(0), Op: kv.OpPut, Version: kv.Revision(1), Value: routeValue(0, "a")},
+						kv.Update{Key: routeKey(2), Op: kv.OpDelete})
+				}
+				plant(t, a,
+					kv.Update{Key: routeKey(1), Op: kv.OpPut, Version: kv.Revision(2), Value: routeValue(1, "x")})
+
+				if got := fmt.Sprint(w.verifyAll(3).Differences); got != test.want {
+					t.Errorf("got  %s\nwant %s", got, test.want)
+				}
+			})
+		})
+	}
 }
 
 func TestPagesAreComparedUpToTheShortest(t *testing.T) {

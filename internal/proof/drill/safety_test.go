@@ -58,6 +58,8 @@ func takeRowsBack(in *incident) {
 		return
 	}
 
+	in.contains(shell.sh("fold top --bucket edge"), "later changes in a safety copy (see fold status): further\n")
+
 	hint := regexp.MustCompile("`(fold diff .*?)`").FindStringSubmatch(status)[1]
 	in.contains(shell.sh("! "+hint), "route.acme.added")
 
@@ -69,9 +71,20 @@ func takeRowsBack(in *incident) {
 
 	saved := "SAVED=" + regexp.MustCompile(`A in (\S+) and`).FindStringSubmatch(listed)[1]
 	shell.runbookWith(heading, 1, saved+" KEY=route.acme.added", 0)
-	shell.runbookWith(heading, 1, saved+" KEY=route.acme.changed", 0)
 	shell.runbookWith(heading, 2, "KEY=route.acme.deleted", 0)
+
+	// After a confirmation the node still has its newer value, so only the comparison of the nodes lists that key.
+	if in.kind == evicted {
+		in.catchUp()
+		in.contains(shell.runbookWith(heading, 3, "", 1), "route.acme.changed: revision 2 instead of 4, on staler\n",
+			"the newest value is only on further\n", "fold restore-bucket DIR KEY --match tokens --overwrite")
+		shell.runbookWith("Compare the nodes", 1, "KEY=route.acme.changed", 0)
+	} else {
+		in.contains(listed, "route.acme.changed")
+		shell.runbookWith(heading, 1, saved+" KEY=route.acme.changed", 0)
+	}
 	in.catchUp()
+	in.contains(shell.runbookWith(heading, 3, "", 0), "2 nodes agree")
 
 	if origin := in.served(further)["route.acme.unwanted"]; origin != "" {
 		in.Errorf("got the origin %q for the row that the operator has not chosen, want no row", origin)

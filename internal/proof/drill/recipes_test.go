@@ -102,7 +102,7 @@ func restoreABucket(t *testing.T) {
 	})
 
 	restore := s.step("backups.md", backup, 1)
-	if restore.says("Stop the nodes in memory") {
+	if restore.says("Shut down the [nodes that would load the restored bucket by themselves]") {
 		s.memory.stop()
 	}
 	s.run(restore)

@@ -202,11 +202,11 @@ func (e auditEnded) handle(f *Follower) machine.Input {
 	return f.audited(e)
 }
 
-// limitsChanged reports new limits of the log. They are stored at once, since the next start must judge its gap by them
-// even if no update comes before it.
-type limitsChanged struct{}
+// recordsChanged reports a change that must be stored even if no update follows, such as new limits of the log. The
+// next start judges its gap by those.
+type recordsChanged struct{}
 
-func (limitsChanged) handle(f *Follower) machine.Input {
+func (recordsChanged) handle(f *Follower) machine.Input {
 	f.commitRecords()
 	return nil
 }

@@ -58,6 +58,8 @@ type purgeDetector struct {
 	// falls counts the checks at which the key count had fallen, with less than fallsLast between them. fell is the latest.
 	falls int
 	fell  time.Time
+	// oldRow is the key at which clearWithoutOldRows last ended its scan, or "".
+	oldRow string
 }
 
 // pollLog reads the log's state until the loop ends, since a limit that is set and removed again between two reads goes
@@ -75,6 +77,7 @@ func (f *Follower) pollLog() {
 	f.every(pause, func() {
 		mode := f.cfg.Repair.Mode
 		polls++
+		_ = d.clearWithoutOldRows() // the commits report a failing store
 		if d.canPurge() || f.sweeper != nil {
 			_ = d.check() // the watch and the commits report a failing server or store
 		} else if polls%sealedPolls == 0 && mode != repair.Off && mode != repair.Restore {

@@ -1,11 +1,14 @@
 package follower
 
 import (
+	"strings"
 	"sync"
 
 	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
+	"github.com/typedfold/fold/runtime/store"
 )
 
 // This file tracks why a pending audit is more than a precaution. Take a bucket with a size limit:
@@ -68,17 +71,16 @@ func (f *Follower) noteResume(req kv.OpenRequest, ev *watchOpened) {
 
 	if eviction.JudgeResume(req, opened.info) == eviction.UnlessPurged {
 		ev.in.AuditReasons |= kv.AuditMarkers
-		f.assumeNoPurge(opened.info.Bucket, opened.info.Last, &ev.misses)
+		f.assumeNoPurge(opened.info.First-1, &ev.misses)
 	}
 }
 
 // assumeNoPurge records the verdict eviction.UnlessPurged on a gap that ends at a revision.
-func (f *Follower) assumeNoPurge(bucket string, revision uint64, m *misses) {
+func (f *Follower) assumeNoPurge(revision uint64, m *misses) {
 	if f.raisePurgeSeen(revision, m) {
 		f.cfg.Logger.Warn("fold: if the bucket filled up and was purged while this node was behind, "+
 			"the node may have missed a write or a delete", "revision", revision,
-			"hint", "a lower maximum value size lets a node rule that out; "+
-				"run `fold bucket check "+bucket+"`")
+			"hint", "usually a busy key was only overwritten; with a lower maximum value size, a node can tell")
 	}
 }
 
@@ -87,6 +89,46 @@ func (f *Follower) raisePurgeSeen(revision uint64, m *misses) (first bool) {
 	first = f.log.purgeSeen.raise(revision)
 	m.urgent = m.urgent || first
 	return first
+}
+
+// clearWithoutOldRows ends the report of a gap once the fold has no row from before its end, as in a table whose rows
+// are all rewritten. No delete in the gap can matter then. A row that was created in it may still be missing, so this
+// is only for a fold that can't get evicted rows anyway, and would otherwise report the gap for good.
+func (d *purgeDetector) clearWithoutOldRows() error {
+	f := d.f
+	upTo := f.log.purgeSeen.get()
+	getsArtifacts := f.cfg.Repair.Source != nil && !f.inMemory()
+	if upTo == 0 || upTo == layout.AnyRevision || getsArtifacts {
+		return nil
+	}
+
+	snap, err := f.cfg.Store.Snapshot()
+	if err != nil {
+		return err
+	}
+	defer func() { _ = snap.Close() }()
+
+	isOld := func(key string, r store.Record) bool {
+		return r.Version.Seq() <= upTo && f.cfg.Tables.KindOf(key) == protocol.RowKept
+	}
+	if d.oldRow != "" {
+		if r, ok, err := store.RowHeader(snap, d.oldRow); err != nil || (ok && isOld(d.oldRow, r)) {
+			return err
+		}
+	}
+
+	d.oldRow = ""
+	err = store.EachRow(f.ctx, snap, f.cfg.Scope, func(key string, r store.Record) (bool, error) {
+		if d.oldRow == "" && isOld(key, r) {
+			d.oldRow = strings.Clone(key)
+		}
+		return d.oldRow == "", nil
+	})
+	if err == nil && d.oldRow == "" {
+		f.log.purgeSeen.clear(upTo)
+		f.post(recordsChanged{})
+	}
+	return err
 }
 
 // takePurgeSeen replaces what the fold may have missed up to an artifact's cursor with what its exporter may have.

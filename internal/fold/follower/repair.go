@@ -87,7 +87,7 @@ func (f *Follower) readLog(ctx context.Context) (*reading, error) {
 		return nil, errOtherLog
 	}
 	if f.log.limitsDiffer(known) {
-		f.post(limitsChanged{})
+		f.post(recordsChanged{})
 	}
 	f.cfg.Parting.Read(info)
 	// Once a limit is removed, the rows that it evicted would look purged, to an audit and to a running repair.

@@ -34,9 +34,11 @@ func MayHaveMoved(s protocol.LogSeen, isMirror bool) bool {
 // LikelyMove returns the move that would explain what a node has seen of a log.
 func LikelyMove(s protocol.LogSeen, isMirror bool) Move {
 	contradicts := s.AtCursor == protocol.SampleDiffers || slices.Contains(s.Samples, protocol.SampleDiffers)
+	matches := s.AtCursor == protocol.SampleMatches || slices.Contains(s.Samples, protocol.SampleMatches)
+	hasNoTrace := !matches && s.Last < s.Cursor // as the new mirror of a re-created origin
 
 	switch {
-	case !MayHaveMoved(s, isMirror), contradicts:
+	case !MayHaveMoved(s, isMirror), contradicts, hasNoTrace:
 		return NoMove
 	case isMirror:
 		return ToMirror

@@ -268,7 +268,7 @@ func (w *Watch) hold(d kv.Delivery) {
 	d.KeptUp = (d.KeptUp || len(d.Updates) == 0) && (w.held.KeptUp || len(w.held.Updates) == 0)
 	d.Updates = append(w.held.Updates, d.Updates...)
 	d.Frontier, d.Behind, d.Skipped = max(d.Frontier, w.held.Frontier), d.Behind || w.held.Behind, d.Skipped || w.held.Skipped
-	d.AssumesNoPurge = d.AssumesNoPurge || w.held.AssumesNoPurge
+	d.SuspectUpTo = max(d.SuspectUpTo, w.held.SuspectUpTo)
 	w.held = d
 }
 

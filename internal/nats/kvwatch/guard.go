@@ -124,7 +124,7 @@ func (w *watch) overrun(ctx context.Context, now *jetstream.StreamInfo, asked ti
 	verdict := w.risk.Judge(gap, keptUp, w.stream.LogInfo(now))
 	clock := serverClock{kvstream.Nanos(now.TimeStamp), asked}
 	if verdict == eviction.UnlessPurged && (!keptUp || w.lapsedSince(base.nano, clock)) {
-		w.out.assumed = true
+		w.out.suspect = max(w.out.suspect, now.State.FirstSeq-1)
 	}
 	if verdict != eviction.MayBeEvicted && !w.originEvicted(ctx, gap, now) {
 		err = w.src.checkPinned(ctx, now, kv.CursorAt(base.rev), base.nano)

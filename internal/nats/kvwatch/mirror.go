@@ -108,7 +108,7 @@ func (w *watch) originEvicted(ctx context.Context, gap eviction.Gap, info *jetst
 	// After an outage the mirror was behind, even if the watch was not. An idle watch's watermark is a probe old.
 	hadOutage := mirror.ServerTime.Sub(time.Unix(0, gap.WrittenAt)) > w.probeInterval()+2*eviction.InContact
 	if verdict == eviction.UnlessPurged && hadOutage {
-		w.out.assumed = true
+		w.out.suspect = max(w.out.suspect, origin.First-1)
 	}
 
 	w.gaps.originKept = mirror.Last

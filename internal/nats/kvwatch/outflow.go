@@ -22,7 +22,7 @@ type outflow struct {
 	behind   bool   // updates, or the frontier after them, follow an interruption
 	lagged   bool   // see inflow
 	skipped  bool   // updates, or the frontier after them, may follow an eviction
-	assumed  bool   // kv.Delivery.AssumesNoPurge, until updates are all returned
+	suspect  uint64 // kv.Delivery.SuspectUpTo, until it is reported
 	emptyAt  uint64 // drainState.at, until it is reported
 	returned mark   // Next has returned every update up to here
 	reported mark   // the frontier, pending count and watermark of the last delivery
@@ -134,8 +134,8 @@ func (o *outflow) report(d *kv.Delivery) {
 	d.Stood = kv.Watermark{Revision: o.reported.rev, UnixNano: o.reported.nano}
 	d.Behind, d.Skipped, d.Drained = o.behind, o.skipped, 0
 	d.KeptUp = !o.behind && !o.lagged
-	d.AssumesNoPurge = o.assumed
-	o.assumed = o.assumed && !o.drained()
+	d.SuspectUpTo = o.suspect
+	o.suspect = 0
 	if o.drained() || o.updates[o.at].Version.Seq() > o.emptyAt {
 		d.Drained, o.emptyAt = o.emptyAt, 0
 	}

@@ -85,8 +85,9 @@ type exporter struct {
 	// notEnlarged is when the node last failed to enlarge the store.
 	notEnlarged time.Time
 	settling    settling
-	// healthyAsks counts the requests to healthy peers since the node was last healthy itself.
-	healthyAsks int
+	// Since the node was last healthy, healthyLooks counts its looks for a healthy peer's artifact, and healthyAsks its
+	// requests to replace one that did not help.
+	healthyLooks, healthyAsks int
 }
 
 // Export answers the peers' requests and takes part in the export rounds, until f is closed. local is the store of f.
@@ -282,6 +283,9 @@ func (e *exporter) rest(err error) time.Duration {
 func (e *exporter) consider(ctx context.Context, request *string) (again time.Duration, err error) {
 	own := e.role()
 	if own.log == 0 || e.fold.Barred(condition.BeginExport) != nil {
+		if own.purgeSeen {
+			return e.healthyPause(), nil
+		}
 		return minLease, nil
 	}
 	info, err := e.Log.Info(ctx)
@@ -312,6 +316,7 @@ func (e *exporter) consider(ctx context.Context, request *string) (again time.Du
 		return 0, err
 	}
 	if !own.purgeSeen {
+		e.healthyLooks = 0
 		e.healthyAsks = 0
 	}
 	settles := !removed && e.settlesFrom(n, own)
@@ -327,7 +332,7 @@ func (e *exporter) consider(ctx context.Context, request *string) (again time.Du
 	if own.purgeSeen { // its artifact would pass the problem on
 		if r, err := e.ask(ctx, e.own, own.log, healthyPeer, n.name); (r.came && !r.failing()) || err != nil {
 			e.unreplaced = nil
-			return minLease, err
+			return e.healthyPause(), err
 		}
 	}
 	for _, peer := range []uint64{0, n.doubt} {

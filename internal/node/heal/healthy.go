@@ -17,6 +17,9 @@ import (
 // healthyPeer is the group of the exporters that have no doubt, and no sign of a purge.
 const healthyPeer = "healthy"
 
+// quickLook is the first pause of a node that waits for the artifact of a healthy peer.
+const quickLook = time.Second
+
 // groups returns the groups whose requests an exporter answers.
 func (r role) groups() []string {
 	if r.doubt == 0 && !r.purgeSeen {
@@ -54,7 +57,7 @@ func (e *exporter) askHealthyPeers(ctx context.Context, own role) (again time.Du
 			offer(e.Source.offered, struct{}{})
 		}
 		if time.Since(n.created) < exportRest(coversGap, e.healthyAsks) {
-			return minPeriod / 4, nil
+			return e.healthyPause(), nil
 		}
 
 		r, err := e.ask(ctx, from, own.log, healthyPeer, n.name)
@@ -62,18 +65,27 @@ func (e *exporter) askHealthyPeers(ctx context.Context, own role) (again time.Du
 			return 0, err
 		}
 		if r.came && !r.failing() {
-			e.healthyAsks++
-			return minLease, nil
+			if coversGap {
+				e.healthyAsks++
+			}
+			return e.healthyPause(), nil
 		}
 	}
 	return 0, nil
+}
+
+// healthyPause returns the time until the next look. The first ones are quick, so that a node gets well before a
+// rollout restarts its last healthy peer.
+func (e *exporter) healthyPause() time.Duration {
+	e.healthyLooks++
+	return backoff.Double(quickLook, e.healthyLooks/4, minPeriod)
 }
 
 // exportRest returns the age at which a node may ask for the replacement of the newest artifact, after a number of
 // earlier requests. All nodes see the same age, so together they cause no more exports than one would.
 func exportRest(coversGap bool, asks int) time.Duration {
 	if !coversGap {
-		return minPeriod / 4
+		return quickLook
 	}
 	return backoff.Double(minPeriod, max(asks-1, 0), maxPeriod) // its exporter may have had the problem too
 }

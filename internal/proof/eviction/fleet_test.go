@@ -179,8 +179,12 @@ func (f *fleet) start(m *member) {
 	f.note("%s starts", m.name)
 	m.nc = testkit.Value(natstest.Connect(f.server.URL(),
 		nats.InProcessServer(m.link), nats.MaxReconnects(-1), nats.CustomReconnectDelay(reconnectDelay)))
-	db, err := fold.Open(ctx, m.nc, m.dir, routesv1fold.Edge,
-		fold.Artifacts(), fold.KeptRowsExist(), m.log, nodetest.NoBallast, configure)
+	options := []fold.Option{m.log, nodetest.NoBallast, configure}
+	if !f.noArtifacts {
+		options = append(options, fold.Artifacts(), fold.KeptRowsExist())
+	}
+
+	db, err := fold.Open(ctx, m.nc, m.dir, routesv1fold.Edge, options...)
 	if err != nil {
 		f.fail("%s does not open: %v", m.name, err)
 	}

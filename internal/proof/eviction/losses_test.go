@@ -50,6 +50,8 @@ type scenario struct {
 	filter string
 	// noTTLs is the nodes' setting of that name.
 	noTTLs bool
+	// noArtifacts leaves out fold.Artifacts.
+	noArtifacts bool
 	// operated adds an operator, and gives node c a low payload limit.
 	operated bool
 	// rough allows long absences. Without them, no write is ever lost.

@@ -373,3 +373,39 @@ func TestSiteReportsAFloodThatWasPurgedDuringItsOutage(t *testing.T) {
 		f.judgeLosses(f.members)
 	})
 }
+
+func TestRolloutBesideABusyKeyLeavesNoReport(t *testing.T) {
+	playSteps(t, scenario{config: withSizeLimit(valueLimit), operated: true}, func(f *fleet) {
+		f.beginWithEvictedRow("a", "b", "c")
+		for _, m := range f.members {
+			f.restartDuring(m, f.overwrite)
+			f.wantReport(m, true, time.Second)
+			f.wantReport(m, false, 15*time.Second) // the last export's lease may last 10 s
+		}
+	})
+}
+
+func TestNodeWithoutArtifactsReportsAGapWhileItHasAnOlderRow(t *testing.T) {
+	playSteps(t, scenario{config: withSizeLimit(valueLimit), operated: true, noArtifacts: true}, func(f *fleet) {
+		m := f.add("a", originBucket)
+		f.put(tableKey(0))
+		f.configure(func(c *jetstream.StreamConfig) { c.MaxMsgs = 2 })
+		f.put(tableKey(1))
+		f.put(tableKey(2)) // it evicts the first row
+		f.configure(func(c *jetstream.StreamConfig) { c.MaxMsgs = -1 })
+		f.pause(settingsPoll)
+		f.restartDuring(m, func() {}) // to forget the limit
+		f.restartDuring(m, func() {
+			f.overwrite()
+			f.put(tableKey(2))
+		})
+		f.pause(time.Minute)
+		f.wantReport(m, true, 0)
+
+		f.put(tableKey(0))
+		f.wantReport(m, false, time.Minute)
+		f.pause(time.Second)
+		f.restartDuring(m, func() {})
+		f.wantReport(m, false, 0)
+	})
+}

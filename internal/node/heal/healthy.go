@@ -78,7 +78,7 @@ func (e *exporter) askHealthyPeers(ctx context.Context, own role) (again time.Du
 // rollout restarts its last healthy peer.
 func (e *exporter) healthyPause() time.Duration {
 	e.healthyLooks++
-	return backoff.Double(quickLook, e.healthyLooks/4, minPeriod)
+	return backoff.Double(quickLook, e.healthyLooks/16, minPeriod)
 }
 
 // exportRest returns the age at which a node may ask for the replacement of the newest artifact, after a number of

@@ -97,7 +97,8 @@ func (x *confirmRun) judge(r ahead.Report) error {
 	switch {
 	case len(r.Later) > 0:
 		hint := fmt.Sprintf("run the command on node %s; if it refuses there too, each node has changes that "+
-			"the other lacks, so write or delete those keys again; to lose them, add --force", cli.Cell(r.Later[0].Node))
+			"the other lacks, so write or delete those keys again; to lose them, add --force",
+			cli.Cell(r.Later[0].Node))
 		return unconfirmable(hint, "%s lacks later writes or deletes of %s", x.Path, findingsText(r.Later))
 	case len(r.Missing) > 0 && !mayBeOwn:
 		hint := "start each missing node, and run the command again; remove one that is gone for good with " +

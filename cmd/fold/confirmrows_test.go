@@ -243,7 +243,8 @@ func TestConfirmRefusesWhileANodeHasEveryWrite(t *testing.T) {
 func TestConfirmEndsTheAlertAfterManyOverwrites(t *testing.T) {
 	testkit.Long(t)
 	t.Parallel()
-	w := newWorld(t, natskv.BucketConfig{MaxBytes: 64 << 10, MaxValueSize: 1 << 10, DiscardOld: true}, natstest.Options{})
+	config := natskv.BucketConfig{MaxBytes: 64 << 10, MaxValueSize: 1 << 10, DiscardOld: true}
+	w := newWorld(t, config, natstest.Options{})
 	b := &bounded{world: w, t: t, sites: w.bucket, options: keeping()}
 
 	overwriteWithout := func(away ...*keeper) {

@@ -84,7 +84,8 @@ func (x *pair) useOrigin(ctx context.Context) (*restore.Site, error) {
 
 	site := &restore.Site{Mirror: x.bucket, Created: log.Created.UnixNano()}
 	site.Copies = func(key string) bool {
-		return !slices.ContainsFunc(filters, func(m *jetstream.StreamSource) bool { return !kvstream.CopiesKey(m, key) })
+		leavesOut := func(m *jetstream.StreamSource) bool { return !kvstream.CopiesKey(m, key) }
+		return !slices.ContainsFunc(filters, leavesOut)
 	}
 	x.bucket = origin
 	return site, nil

@@ -43,7 +43,8 @@ type putBackResult struct {
 	Present  uint64      `json:"present"`
 	Skipped  uint64      `json:"skipped"`
 	Selected uint64      `json:"selected"`
-	// ComparedWith is set at a site.
+	// ComparedWith says whether the rows were compared with a site's mirror or with its origin. It is empty if the
+	// bucket is not a mirror.
 	ComparedWith string `json:"compared_with,omitempty"`
 	// Unmarked counts the keys that --deleted-since skipped because they have no delete marker.
 	Unmarked uint64 `json:"unmarked,omitempty"`

@@ -37,7 +37,8 @@ type restoreResult struct {
 	DryRun bool        `json:"dry_run"`
 	Tables []string    `json:"tables"`
 	Scope  string      `json:"scope"`
-	// ComparedWith is set at a site.
+	// ComparedWith says whether the rows were compared with a site's mirror or with its origin. It is empty if the
+	// bucket is not a mirror.
 	ComparedWith string `json:"compared_with,omitempty"`
 
 	Same    uint64   `json:"same"`

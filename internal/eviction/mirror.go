@@ -35,8 +35,8 @@ func (g Gap) JudgeOrigin(origin kv.LogInfo) Verdict {
 	return g.Judge(origin)
 }
 
-// MirrorSuggestsKept stands in for JudgeOrigin if the origin can't be read, or has keys that the mirror leaves out.
-// The best sign then is that the mirror still has a message from before the gap.
+// MirrorSuggestsKept reports whether the mirror's messages reach back to the start of the gap. That is the best sign
+// that the gap was not evicted if the origin can't be read, or has keys that the mirror leaves out.
 func (g Gap) MirrorSuggestsKept(mirror kv.LogInfo) bool {
 	return protocol.ResumeWindowOK(g.After, mirror.First)
 }

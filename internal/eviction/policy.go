@@ -77,7 +77,8 @@ func (p Policy) HasKeptRows() bool { return p.Bounded() || p.Ended() }
 // ListsAllRows reports whether a key that the log does not list is known to be deleted.
 func (p Policy) ListsAllRows() bool { return p.ListingTruth() == protocol.TruthYes }
 
-// ListingTruth is ListsAllRows with a third answer, for a log whose retention is unknown.
+// ListingTruth returns whether a key that the log does not list is known to be deleted. It returns TruthUnknown if the
+// log's retention is unknown and no eviction has been seen.
 func (p Policy) ListingTruth() protocol.Truth { return protocol.ListingTruth(p.r.Protocol(), p.seen) }
 
 // OldEnough reports whether a bounded log may have evicted a value of that age. It allows for clock skew.

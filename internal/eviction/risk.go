@@ -94,7 +94,8 @@ func (k *Risk) TooYoung(writtenAt, now int64) bool {
 	return !hasSizeLimit(g.Floor) && g.Young(now)
 }
 
-// Judge is Gap.Judge for the open watch. keptUp is true if that has had no lag and no interruption since the cursor.
+// Judge returns whether the log may have evicted a message in a gap that the open watch has met. keptUp is true if the
+// watch has had no lag and no interruption since the cursor.
 func (k *Risk) Judge(g Gap, keptUp bool, log kv.LogInfo) Verdict {
 	if !protocol.LiveGapIsExpiry(k.Possible(), g.After, log.First) {
 		return NotEvicted

@@ -251,7 +251,9 @@ func (c *storeComparer) suspects(ctx context.Context, in span, page *answer, ali
 		delete(theirs, key)
 
 		mayBeDeleted := func(p *peer) bool { return c.findingsFor(p, revision, 0) != nil }
-		differs := isListed && theirSum != sum || !isListed && slices.ContainsFunc(alike, mayBeDeleted)
+		changed := isListed && theirSum != sum
+		missing := !isListed && slices.ContainsFunc(alike, mayBeDeleted)
+		differs := changed || missing
 		if differs && revision != 0 { // an imported row may have no revision to compare
 			suspects = append(suspects, write{Key: key, Revision: revision})
 		}

@@ -61,7 +61,12 @@ func (r *responder) addCoverage(a *answer) {
 
 	f := follower.Of(r.fold)
 	got, err := receivedBy(f.Store())
-	a.Coverage = &coverage{Log: f.LogCreated(), Settled: got.Settled, CompleteTo: got.CompleteTo, MissedTo: got.MissedTo}
+	a.Coverage = &coverage{
+		Log:        f.LogCreated(),
+		Settled:    got.Settled,
+		CompleteTo: got.CompleteTo,
+		MissedTo:   got.MissedTo,
+	}
 	a.Failed = err != nil
 }
 

@@ -139,7 +139,10 @@ func TestVerifyFindsANodeWithoutEvictedRows(t *testing.T) {
 		testkit.Must(t, err)
 		testkit.Must(t, s.Purge(w.ctx))
 		plant(t, empty, lost...)
-		if c := w.verify(); len(c.Differences) != maxDifferences || !c.More || fmt.Sprint(c.Differences[0]) != "{route.t.0 [empty] 0 1 <nil> [a]}" {
+
+		const wantFirst = "{route.t.0 [empty] 0 1 <nil> [a]}"
+		c := w.verify()
+		if len(c.Differences) != maxDifferences || !c.More || fmt.Sprint(c.Differences[0]) != wantFirst {
 			t.Errorf("%+v", c)
 		}
 	})

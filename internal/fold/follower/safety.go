@@ -126,7 +126,7 @@ func (f *Follower) judgePurge(b *Batch, u *kv.Update) (isPurge, mayHidePurge boo
 	// A session's row goes in any of these ways when the session ends.
 	row, hasRow, err := store.RowHeader(f.cfg.Store, u.Key)
 	ofSession := f.cfg.Tables.OfSession
-	if err != nil || !hasRow || row.Version == u.Version || ofSession != nil && ofSession(u.Key) {
+	if err != nil || !hasRow || row.Version == u.Version || (ofSession != nil && ofSession(u.Key)) {
 		return false, false, err
 	}
 	return u.Op == kv.OpPurge, u.Op != kv.OpPurge, nil

@@ -41,8 +41,8 @@ type Comparison struct {
 	unstored []string // the keys that have a value in the bucket and no row in the store, in order
 	began    time.Time
 	newLog   int64 // as in IsLater
-	// maySkip is true if the store may have followed a mirror of the bucket. A mirror can skip writes, so a key that the
-	// store lacks need not have been deleted.
+	// maySkip is true if the store may have followed a mirror of the bucket. A mirror can skip writes, so a key that
+	// the store lacks need not have been deleted.
 	maySkip bool
 }
 
@@ -186,7 +186,8 @@ func (c *Comparison) Each(ctx context.Context, f func(Step) error) error {
 		m := c.listed[key]
 		k := c.describe(m, c.source.head, c.source.rulesOf(key))
 		mayBeEvicted := m.at.Revision <= c.source.doubt
-		k.Doubt = mayBeEvicted || c.maySkip && !m.deleted
+		mayBeSkipped := c.maySkip && !m.deleted
+		k.Doubt = mayBeEvicted || mayBeSkipped
 
 		s := Step{Key: key, Verdict: c.decide(key, k), last: m, mayBeDeleted: !mayBeEvicted && !m.skipped}
 		if err := f(s); err != nil {

@@ -43,8 +43,9 @@ func (c *Comparison) FindDeletes(ctx context.Context) error {
 
 		m.skipped = false
 		isDelete := change.Op == kv.OpDelete || change.Op == kv.OpPurge
-		m.deleted = m.deleted || isDelete && !change.Repaired
-		m.purged = m.purged || change.Op == kv.OpPurge && c.Log.Markers.Rollup
+		isRollup := change.Op == kv.OpPurge && c.Log.Markers.Rollup
+		m.deleted = m.deleted || (isDelete && !change.Repaired)
+		m.purged = m.purged || isRollup
 	}
 	return nil
 }

@@ -45,7 +45,7 @@ func (s Step) isUndone() bool {
 	case Delete:
 		return !s.last.owned && !s.Expired
 	case Unsure:
-		return s.last.deleted || s.mayBeDeleted && !s.last.owned
+		return s.last.deleted || (s.mayBeDeleted && !s.last.owned)
 	}
 	return false
 }

@@ -60,7 +60,8 @@ func (e *MovedError) Unwrap() error { return e.LogChangedError }
 func (e *MovedError) Why() string {
 	if e.Move == ToMirror {
 		return "the bucket is a mirror that the fold has not followed before, " +
-			"so the node has probably moved to it from the origin or from another mirror, unless the mirror was replaced"
+			"so the node has probably moved to it from the origin or from another mirror, " +
+			"unless the mirror was replaced"
 	}
 	return "the bucket is older than the one that the fold has followed, " +
 		"so the node has probably moved from a mirror to its origin, or to the NATS of another environment"

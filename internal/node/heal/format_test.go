@@ -56,7 +56,8 @@ func TestFormatOfPermit(t *testing.T) {
 	dated := Permit{Format: permitFormat, Log: 1, Revision: 2, Issued: 3, StoreWritten: 5}
 	const wantDated = `{"format":1,"to_log":"1","to_revision":"2","issued":"3","store_written":"5"}`
 	testkit.Must(t, dated.Write(ctx, e.JS, "edge"))
-	testkit.Released(t, "a permit with its store's time", testkit.Value(bucket.Get(ctx, "adopt-log")).Value(), wantDated)
+	testkit.Released(t, "a permit with its store's time",
+		testkit.Value(bucket.Get(ctx, "adopt-log")).Value(), wantDated)
 
 	testkit.Value(bucket.PutString(ctx, "adopt-log", want))
 	if got, ok, err := readPermit(ctx, e.JS, "edge"); got != permit || !ok || err != nil {

@@ -58,7 +58,7 @@ func (m *membership) renew() {
 	switch age := time.Since(m.joined); {
 	case m.permitted == nil:
 	case m.permitted.Err() == nil:
-		m.wasPermitted = m.wasPermitted || age > denialDelay && m.nc.IsConnected()
+		m.wasPermitted = m.wasPermitted || (age > denialDelay && m.nc.IsConnected())
 	case m.wasPermitted && age >= task.DeniedRetry:
 		m.join(m.subjects...)
 	}

@@ -83,7 +83,8 @@ func compare(
 		}
 	})
 
-	d.wentBack = d.wentBack || d.Removed > 0 && newestRemoved == newest
+	lostNewestRow := d.Removed > 0 && newestRemoved == newest
+	d.wentBack = d.wentBack || lostNewestRow
 	return d, err
 }
 

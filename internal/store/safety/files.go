@@ -81,7 +81,8 @@ type Note struct {
 
 // seemsFurther is Further, or an estimate of it if the rows have not been compared yet.
 func (n Note) seemsFurther() bool {
-	return n.Further || n.Pending && n.LogChanged && n.UsedWritten != 0 && n.OwnWritten > n.UsedWritten
+	writtenLater := n.UsedWritten != 0 && n.OwnWritten > n.UsedWritten
+	return n.Further || (n.Pending && n.LogChanged && writtenLater)
 }
 
 // Copy is a safety copy on disk.

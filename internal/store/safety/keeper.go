@@ -277,7 +277,7 @@ func (c *Confirming) Changed(changes Changes, further bool) {
 		own.Removed += changes.Removed
 		own.Changed += changes.Changed
 		own.Added += changes.Added
-		own.Further = own.Further || further && !c.confirmation.Inferred
+		own.Further = own.Further || (further && !c.confirmation.Inferred)
 		k.refresh(writeNote(k.path, own.Note))
 	}
 }

@@ -92,8 +92,11 @@ Kind is a kind.
 	if d := cmp.Diff(intro+want, got); d != "" {
 		t.Errorf("-want +have:\n%s", d)
 	}
+
+	const fieldComment = "  // The kinds, [a-z_]+ as by_kind | {x...}.\n  //\n  // Default: KIND_ONE, of\n" +
+		"  // one_thing.\n  // If you change it: \"ONE\".\n"
 	for name, text := range map[string]string{
-		"fold.v1.Table.one_thing has no comment": strings.Replace(head+rest, "  // The kinds, [a-z_]+ as by_kind | {x...}.\n  //\n  // Default: KIND_ONE, of\n  // one_thing.\n  // If you change it: \"ONE\".\n", "", 1),
+		"fold.v1.Table.one_thing has no comment": strings.Replace(head+rest, fieldComment, "", 1),
 		"fold.v1.KIND_ONE has no comment":        strings.Replace(head+rest, "  // One, a fold.Time.\n", "", 1),
 		`begins with "If you change it:"`:        strings.Replace(head+rest, "If you change it:", "Changes:", 1),
 	} {

@@ -1,6 +1,7 @@
 package heal
 
 import (
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -59,8 +60,15 @@ func TestFormatOfPermit(t *testing.T) {
 	testkit.Released(t, "a permit with its store's time",
 		testkit.Value(bucket.Get(ctx, "adopt-log")).Value(), wantDated)
 
+	listing := Permit{Format: permitFormat, Log: 1, Revision: 2, Issued: 3, WrittenBack: []WrittenStore{{"a.", 6, 7}}}
+	const wantListing = `{"format":1,"to_log":"1","to_revision":"2","issued":"3",` +
+		`"written_back":[{"scope":"a.","log":"6","revision":"7"}]}`
+	testkit.Must(t, listing.Write(ctx, e.JS, "edge"))
+	testkit.Released(t, "a permit that lists its stores",
+		testkit.Value(bucket.Get(ctx, "adopt-log")).Value(), wantListing)
+
 	testkit.Value(bucket.PutString(ctx, "adopt-log", want))
-	if got, ok, err := readPermit(ctx, e.JS, "edge"); got != permit || !ok || err != nil {
+	if got, ok, err := readPermit(ctx, e.JS, "edge"); !reflect.DeepEqual(got, permit) || !ok || err != nil {
 		t.Errorf("read %+v, %v, %v; want %+v", got, ok, err, permit)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
+	"reflect"
 	"time"
 
 	"github.com/typedfold/fold/internal/fold/ahead"
@@ -31,7 +32,7 @@ func (g *lastCopyGuard) check(ctx context.Context, c Config, f *runtime.Fold, p 
 	}
 	hasNoNewWrite := g.last == log.Last && g.last > 0
 	answerHolds := hasNoNewWrite || time.Now().Before(g.next)
-	if g.err != nil && g.permit == p && answerHolds {
+	if g.err != nil && reflect.DeepEqual(g.permit, p) && answerHolds {
 		return g.err
 	}
 

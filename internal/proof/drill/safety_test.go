@@ -6,8 +6,11 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/typedfold/fold/internal/node/heal"
 	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/runtime/kv"
 )
 
 // TestTakeRowsBack recovers from the staler of two nodes, and then follows the runbook on the other.
@@ -96,4 +99,106 @@ func takeRowsBack(in *incident) {
 
 	in.stop(further)
 	in.contains(shell.sh(`! fold status "$STORE"`), further.dir+"/safety-copy", "have had later changes")
+}
+
+// TestACorrectRecoveryRaisesNoWarning writes back the stores of two scopes while writers replace and delete the newest
+// rows. The permit comes from either store.
+func TestACorrectRecoveryRaisesNoWarning(t *testing.T) {
+	testkit.Long(t)
+	t.Parallel()
+	for kind, permitter := range map[incidentKind]int{recreated: 0, restored: 1} {
+		t.Run(string(kind), func(t *testing.T) {
+			t.Parallel()
+			in := newIncident(t, kind)
+			wide, narrow := in.add("wide", in.hub, ""), in.add("narrow", in.hub, "route.acme.")
+			older, equal := in.add("older", in.hub, ""), in.add("equal", in.hub, "route.acme.")
+			for _, domain := range []string{"same", "busy"} {
+				in.write("acme", domain)
+				in.write("globex", domain)
+			}
+			in.backUp()
+			in.start(in.members...)
+			in.catchUp()
+			in.stop(older)
+
+			in.write("globex", "newest")
+			in.catchUp()
+			in.stop(wide)
+
+			in.write("acme", "busy")
+			in.write("acme", "newest")
+			in.catchUp()
+			in.stop(equal)
+
+			in.happen()
+			in.write("acme", "busy")
+			in.delete("acme", "newest")
+			in.delete("globex", "newest")
+			in.start(wide)
+			in.awaitStopped(in.hub)
+
+			written := []*member{wide, narrow}
+			in.run(narrow, "lost-bucket.md", "restore-bucket")
+			in.run(wide, "lost-bucket.md", "restore-bucket")
+			in.run(written[permitter], "lost-bucket.md", "adopt-log --fleet")
+			in.write("globex", "busy")
+			in.start(older, equal)
+
+			for _, m := range in.members {
+				in.await(m.name+" follows the bucket", time.Minute, func() bool { return isWell(m.db.Status()) })
+				if c := m.db.Status().SafetyCopy; c == nil || c.Further {
+					t.Errorf("%s has the safety copy %+v, want one without a warning", m.name, c)
+				}
+			}
+		})
+	}
+}
+
+// TestOnlyAFurtherNodeWarns writes back one store, and permits the fleet as fold recover does. Three of the nodes that
+// were down meanwhile are further, each by one kind of change.
+func TestOnlyAFurtherNodeWarns(t *testing.T) {
+	testkit.Long(t)
+	t.Parallel()
+	in := newIncident(t, recreated)
+	source := in.add("source", in.hub, "")
+	changes := map[*member]func(){
+		in.add("changed", in.hub, "route.a."): func() { in.write("a", "x") },
+		in.add("deleted", in.hub, "route.b."): func() { in.delete("b", "x") },
+		in.add("added", in.hub, "route.c."):   func() { in.write("c", "y") },
+	}
+	in.add("equal", in.hub, "route.d.")
+	for _, tenant := range []string{"a", "b", "c", "d"} {
+		in.write(tenant, "same")
+		in.write(tenant, "x")
+	}
+	in.start(in.members...)
+	in.catchUp()
+	in.stop(source)
+	written := heal.WrittenStore{
+		Scope: kv.AllKeys().String(), Revision: in.head(),
+		Log: testkit.Value(in.bucket.Info(in.ctx())).Created.UnixNano(),
+	}
+
+	for _, change := range changes {
+		change()
+	}
+	in.catchUp()
+	for _, m := range in.members {
+		in.stop(m)
+	}
+
+	in.happen()
+	in.delete("d", "x")
+	in.run(source, "lost-bucket.md", "restore-bucket")
+	permit := heal.PermitFor(testkit.Value(in.bucket.Info(in.ctx())))
+	permit.WrittenBack = []heal.WrittenStore{written}
+	testkit.Must(t, permit.Write(in.ctx(), in.js, "edge"))
+
+	in.start(in.members...)
+	for _, m := range in.members {
+		in.await(m.name+" follows the bucket", time.Minute, func() bool { return isWell(m.db.Status()) })
+		if c, want := m.db.Status().SafetyCopy, changes[m] != nil; c == nil || c.Further != want {
+			t.Errorf("%s has the safety copy %+v, want one with Further %t", m.name, c, want)
+		}
+	}
 }

@@ -52,7 +52,7 @@ func TestAFurtherNodeWarnsIfAPurgeRemovesItsPendingSafetyCopy(t *testing.T) {
 		// The node can't load the new log, so its copy stays pending.
 		db := w.open(nodetest.NoBallast, logger, onBucket(withoutReloads{w.Log}))
 		keeper := follower.Of(db.Fold).Safety()
-		keeper.ExpectPermit(usedWritten)
+		keeper.ExpectPermit(safety.Permit{Written: usedWritten})
 		w.refill(stampsByID{"a": "one"})
 		keeper.Purged(time.Now().UnixNano())
 

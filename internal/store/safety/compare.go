@@ -2,94 +2,148 @@ package safety
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
+	"time"
 
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
 )
 
 // An adoption gives every row a new revision, and the values arrive only with the watch after it. So the copy is made
-// first, and is compared with the store once the node has caught up. That costs the server nothing.
+// first, and is compared with the store once the node has caught up. The server is asked only about
+// the few missing rows on which a warning depends.
 
 // difference is what an adoption has done to the rows.
 type difference struct {
 	Changes
-	// lastWritten is the server time of the last message that the node had applied before.
-	lastWritten int64
-	// wentBack is true if the log lacks a write or a delete that the node had, as far as the rows show.
-	wentBack bool
-	// writtenBack is true if a value was written to the log again, as fold restore-bucket does.
-	writtenBack bool
-	// newestKept and newestLost are the server times of the newest row that has kept its value, and that has not.
-	newestKept, newestLost int64
+	further bool
 }
 
-// further reports whether the node had later changes than the store that the operator has used. usedWritten is as in
-// Note, and describes the store from which the permit was written. The rows may have been written back from another.
-func (d difference) further(usedWritten int64) bool {
-	switch {
-	case usedWritten == 0:
-		return d.wentBack
-	case d.lastWritten == usedWritten: // if nothing was written back, this is a deliberate rollback
-		return d.wentBack && d.writtenBack
-	case d.newestKept > usedWritten && d.newestLost <= usedWritten: // a further store was written back
-		return d.wentBack
-	}
-	return d.lastWritten > usedWritten
+// lookupTime bounds the requests of one comparison to the log.
+const lookupTime = 30 * time.Second
+
+// comparison compares the rows before and after an adoption.
+type comparison struct {
+	*Config
+	before store.Getter
+	// maxAge is that of the log before the adoption, in nanoseconds, or 0.
+	maxAge int64
+
+	changes  Changes
+	evidence evidence
 }
 
-// compare compares the values of the rows before and after an adoption. ofSession may be nil.
-func compare(
-	ctx context.Context, before, after store.Getter, ofSession func(*kv.Update) bool,
-) (d difference, err error) {
-	log, err := layout.Log(before)
+// differenceOf compares a copy, whose note is n, with the store after the adoption.
+func (c *Config) differenceOf(
+	ctx context.Context, before store.Store, after store.Snapshot, n Note, p Permit,
+) (difference, error) {
+	old, err := layout.FactsOf(before)
 	if err != nil {
-		return d, err
+		return difference{}, err
 	}
-	d.lastWritten = layout.Facts{Log: log}.LastMessage().UnixNano
-
-	counts := func(key []byte, r *store.Record) bool {
-		u := kv.Update{Key: store.NATSKey(key), Op: kv.OpPut, Value: r.Value, ContentType: r.ContentType}
-		return ofSession == nil || !ofSession(&u)
+	adopted, err := layout.ReadFacts(after, after.Cursor())
+	if err != nil {
+		return difference{}, err
 	}
 
-	// Any removed row may have been deleted later. But a node that was ahead has lost its newest one.
-	var newest, newestRemoved int64
-	err = eachPair(ctx, before, after, func(key []byte, was, now *store.Record) {
-		if was == nil {
-			if counts(key, now) {
-				d.Added++
-				d.wentBack = d.wentBack || now.UnixNano < d.lastWritten
-			}
-			return
-		}
+	a := adoption{
+		Permit:     p,
+		head:       protocol.Moment{Revision: old.Cursor.Revision(), UnixNano: old.LastMessage().UnixNano},
+		missedTo:   layout.Doubt(old.Audit),
+		permitted:  n.LogWritten,
+		hasEvicted: layout.Doubt(adopted.Audit) != 0,
+	}
+	if adopted.Log.CreatedUnixNano != old.Log.CreatedUnixNano {
+		a.newLog = adopted.Log.CreatedUnixNano
+	}
 
-		newest = max(newest, was.UnixNano)
-		switch {
-		case now != nil && was.ContentType == now.ContentType && bytes.Equal(was.Value, now.Value):
-			d.writtenBack = d.writtenBack || now.UnixNano > d.lastWritten
-			d.newestKept = max(d.newestKept, was.UnixNano)
-		case !counts(key, was):
-		case now == nil:
-			d.Removed++
-			d.newestLost = max(d.newestLost, was.UnixNano)
-			newestRemoved = max(newestRemoved, was.UnixNano)
-		default:
-			d.Changed++
-			d.newestLost = max(d.newestLost, was.UnixNano)
-			d.wentBack = d.wentBack || now.UnixNano < was.UnixNano
-		}
-	})
+	x := comparison{Config: c, before: before, maxAge: int64(old.Log.AgeLimit)}
+	x.evidence.adoption = a
+	if err := eachPair(ctx, before, after, x.visit); err != nil {
+		return difference{}, err
+	}
 
-	lostNewestRow := d.Removed > 0 && newestRemoved == newest
-	d.wentBack = d.wentBack || lostNewestRow
-	return d, err
+	d := difference{Changes: x.changes}
+	if n.LogChanged && !d.None() {
+		lookup, cancel := context.WithTimeout(ctx, lookupTime)
+		defer cancel()
+		d.further = x.evidence.further(func(key string) int64 { return c.lastWritten(lookup, key) })
+	}
+	return d, ctx.Err()
+}
+
+// lastWritten returns the time of a key's last message in the log. It returns 0 if there is none, and also if the log
+// does not say, so that a failure can't hide a loss.
+func (c *Config) lastWritten(ctx context.Context, key string) int64 {
+	if c.Bucket == nil {
+		return 0
+	}
+
+	last, err := c.Bucket.Entry(ctx, key)
+	if err != nil {
+		return 0
+	}
+	return last.UnixNano
+}
+
+// visit takes a key's row before and after the adoption. One of them is nil if the key had no row then.
+func (x *comparison) visit(storeKey []byte, was, now *store.Record) error {
+	key := store.NATSKey(storeKey)
+	if was != nil && now != nil && isSame(was, now) {
+		x.evidence.add(key, was, now)
+		return nil
+	}
+
+	row := cmp.Or(was, now)
+	u := kv.Update{Key: key, Op: kv.OpPut, Value: row.Value, ContentType: row.ContentType}
+	if x.OfSession != nil && x.OfSession(&u) {
+		return nil
+	}
+
+	switch {
+	case was == nil:
+		x.changes.Added++
+	case now == nil:
+		x.changes.Removed++
+	default:
+		x.changes.Changed++
+	}
+	return x.weigh(key, was, now)
+}
+
+// weigh adds a row that differs to the evidence, unless no recovery would have kept it.
+func (x *comparison) weigh(key string, was, now *store.Record) error {
+	if was != nil && was.Rejected { // a restore writes the last good value, if there is one
+		encoded, _, err := layout.LastGood(x.before, key)
+		if err != nil || encoded == nil {
+			return err
+		}
+		lastGood, err := store.ParseRecord(encoded)
+		if err != nil {
+			return err
+		}
+		was = &lastGood
+	}
+
+	if was != nil && x.Drops != nil && x.Drops(key) {
+		ttl, err := store.TTLOf(x.before, key, was.Version.Seq())
+		deadline := protocol.RowDeadline(was.UnixNano, int64(ttl), x.maxAge)
+		hasExpired := deadline != 0 && deadline <= time.Now().UnixNano()
+		if err != nil || hasExpired {
+			return err
+		}
+	}
+
+	x.evidence.add(key, was, now)
+	return nil
 }
 
 // eachPair calls visit for each key that has a row in either store. A record is nil if that store has none.
-func eachPair(ctx context.Context, a, b store.Getter, visit func(key []byte, a, b *store.Record)) (err error) {
+func eachPair(ctx context.Context, a, b store.Getter, visit func(key []byte, a, b *store.Record) error) (err error) {
 	left, err := openRows(a)
 	if err != nil {
 		return err
@@ -110,14 +164,11 @@ func eachPair(ctx context.Context, a, b store.Getter, visit func(key []byte, a, 
 
 		switch order := bytes.Compare(left.key, right.key); {
 		case order == 0:
-			visit(left.key, &left.record, &right.record)
-			err = errors.Join(left.next(), right.next())
+			err = errors.Join(visit(left.key, &left.record, &right.record), left.next(), right.next())
 		case right.key == nil, left.key != nil && order < 0:
-			visit(left.key, &left.record, nil)
-			err = left.next()
+			err = errors.Join(visit(left.key, &left.record, nil), left.next())
 		default:
-			visit(right.key, nil, &right.record)
-			err = right.next()
+			err = errors.Join(visit(right.key, nil, &right.record), right.next())
 		}
 	}
 	return err

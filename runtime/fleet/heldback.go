@@ -74,15 +74,20 @@ func (f recovery) askAboutPermit(ctx context.Context, p ahead.Permit, instances 
 	return all
 }
 
-// answerPermit answers with a key because of which the node would ignore a permit, if it has one. It says meanwhile
-// that it is working.
+// answerPermit answers with a key because of which the node would ignore a permit, or that it has yet to write back,
+// if it has one. It says meanwhile that it is working.
 func (r *responder) answerPermit(ctx context.Context, q request) {
 	ctx, cancel := context.WithTimeout(ctx, permitTime)
 	defer cancel()
 
+	find := r.uncheckedKey
+	if q.Kind == askUnwritten {
+		find = r.unwrittenKey
+	}
+
 	result := make(chan answer, 1)
 	go func() {
-		key, err := r.uncheckedKey(ctx, q.question)
+		key, err := find(ctx, q.question)
 		a := answer{Failed: err != nil}
 		if key != "" {
 			a.Keys = []string{key}
@@ -103,20 +108,29 @@ func (r *responder) answerPermit(ctx context.Context, q request) {
 
 var errNoPermitNeeded = errors.New("the node does not wait for this permit")
 
-func (r *responder) uncheckedKey(ctx context.Context, q question) (string, error) {
+// waitingFor returns the node's follower, unless the node needs no permit for the log that a question is about.
+func (r *responder) waitingFor(ctx context.Context, q question) (*follower.Follower, error) {
 	f := follower.Of(r.fold)
 	stop := r.fold.Err()
 	isStopped := errors.Is(stop, kv.ErrLogReplaced) || errors.Is(stop, kv.ErrLogRewound)
 	if !isStopped || q.Head == nil || capability.Of(f.Store()).InMemory {
-		return "", errNoPermitNeeded
+		return nil, errNoPermitNeeded
 	}
 
-	checked, err := kv.ParseScope(q.Checked)
+	if log, err := f.Log().Info(ctx); err != nil || log.Created.UnixNano() != q.Head.Log { // as at another site
+		return nil, cmp.Or(err, errNoPermitNeeded)
+	}
+	return f, nil
+}
+
+func (r *responder) uncheckedKey(ctx context.Context, q question) (string, error) {
+	f, err := r.waitingFor(ctx, q)
 	if err != nil {
 		return "", err
 	}
-	if log, err := f.Log().Info(ctx); err != nil || log.Created.UnixNano() != q.Head.Log { // as at another site
-		return "", cmp.Or(err, errNoPermitNeeded)
+	checked, err := kv.ParseScope(q.Checked)
+	if err != nil {
+		return "", err
 	}
 
 	key, _, err := ahead.Unchecked(ctx, f, ahead.Permit{Log: q.Head.Log, Revision: q.Head.Revision, Checked: checked})

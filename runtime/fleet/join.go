@@ -180,6 +180,7 @@ func (n *node) join(ctx context.Context) error {
 func (n *node) addTo(ctx context.Context, g *task.Group) (tried <-chan struct{}) {
 	answering, stopAnswering := context.WithCancel(ctx)
 	n.start(answering)
+	n.noteCuts(answering, n.js.Conn())
 	n.retry = time.Second
 	first, endFirst := context.WithCancel(ctx)
 	roster := g.Failures.Reporter(failure.Roster)

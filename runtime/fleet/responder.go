@@ -14,6 +14,7 @@ import (
 	"github.com/typedfold/fold/internal/fold/condition"
 	"github.com/typedfold/fold/internal/fold/parting"
 	"github.com/typedfold/fold/internal/fold/settle"
+	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/node/problem"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/sys/backoff"
@@ -80,6 +81,7 @@ type responder struct {
 	home         atomic.Pointer[home]
 	overlaps     atomic.Bool
 	rows         rowCount
+	cuts         lastCut
 	wg           sync.WaitGroup
 }
 
@@ -162,7 +164,9 @@ func (r *responder) answer(ctx context.Context, q request) {
 	case askDoubt:
 		parting.Of(r.fold).Doubt()
 		q.reply(answer{})
-	case askSplit, askSums, askList, askPermit:
+	case askLook:
+		task.Of(r.fold).Permitted.Notify()
+	case askSplit, askSums, askList, askPermit, askUnwritten:
 		select {
 		case r.scans <- q:
 		default:
@@ -193,6 +197,7 @@ func (r *responder) answerServes(ctx context.Context, q request) {
 	}
 	if q.Coverage {
 		r.addCoverage(&a)
+		r.addAccount(&a)
 		q.again = true // one answer is enough
 	}
 	q.reply(a)

@@ -62,7 +62,7 @@ func (r *responder) scope() string {
 
 // answerScan answers a question that reads a range of the store. Meanwhile it shows once a second that it is at work.
 func (r *responder) answerScan(ctx context.Context, q request, b *budget) {
-	if q.Kind == askPermit {
+	if q.Kind == askPermit || q.Kind == askUnwritten {
 		defer b.spend(ctx, time.Now())
 		r.answerPermit(ctx, q)
 		return

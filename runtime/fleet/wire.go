@@ -13,6 +13,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/typedfold/fold/internal/fold/settle"
+	"github.com/typedfold/fold/internal/fold/shares"
 	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -44,16 +45,18 @@ const (
 
 // The kinds of questions. A message to one node without a body is a ping.
 const (
-	askStatus   = "status"
-	askServes   = "serves"   // Writes, or Head
-	askReceived = "received" // Page
-	askHeld     = "held"     // Keys
-	askCompare  = "compare"  // compare your mirror now
-	askDoubt    = "doubt"    // compare it soon
-	askSplit    = "split"
-	askSums     = "sums"   // Cut, and Keys as the bounds between ranges
-	askList     = "list"   // Cut, From and To
-	askPermit   = "permit" // Head and Checked
+	askStatus    = "status"
+	askServes    = "serves"   // Writes, or Head
+	askReceived  = "received" // Page
+	askHeld      = "held"     // Keys
+	askCompare   = "compare"  // compare your mirror now
+	askDoubt     = "doubt"    // compare it soon
+	askSplit     = "split"
+	askSums      = "sums"      // Cut, and Keys as the bounds between ranges
+	askList      = "list"      // Cut, From and To
+	askPermit    = "permit"    // Head and Checked
+	askUnwritten = "unwritten" // Head, and Checked as the keys of other nodes
+	askLook      = "look"      // for the permit
 )
 
 type question struct {
@@ -103,6 +106,8 @@ type answer struct {
 	Mirror *mirror `json:"mirror,omitempty"`
 	// Coverage is set if the question asks for it.
 	Coverage *coverage `json:"coverage,omitempty"`
+	// Account comes with it if the node waits for a permit. An older release leaves it out.
+	Account *shares.Account `json:"account,omitempty"`
 	// Overlaps means that the process is about to replace another of its name.
 	Overlaps bool `json:"overlaps,omitempty"`
 	// OnHead means that Serving is about the question's Head.

@@ -101,6 +101,7 @@ type watchEnded struct {
 
 func (e watchEnded) handle(f *Follower) machine.Input {
 	f.lostAt, f.watermark = time.Now(), e.watermark
+	f.noteWatchEnd()
 	f.lost("watch lost; reads may be stale", e.in.Err)
 	return e.in
 }

@@ -65,6 +65,8 @@ type Status struct {
 	WatchErr, Err error
 	// Resumable means that Err is a refused repair, and that the loop still runs.
 	Resumable bool
+	// LastWatch has zero times while a watch is open, and if the last one had not caught up.
+	LastWatch WatchEnd
 
 	watch         *reading      // of the open watch, or nil
 	whole         *settle.Watch // that watch, unless it is of a stream

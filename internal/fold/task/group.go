@@ -27,6 +27,8 @@ type Group struct {
 
 	// The fold notifies Changed when its state, its error or its pending audit changes, and Committed after each commit.
 	Changed, Committed Signal
+	// Permitted is notified when a command says that it has written the fleet's permit.
+	Permitted Signal
 
 	mu      sync.Mutex
 	runners map[*runner]bool

@@ -1,0 +1,167 @@
+package restore
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/typedfold/fold/internal/fold/shares"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// MaxExamples is how many keys of a kind a Share has at most.
+const MaxExamples = 5
+
+// Keys counts some keys, and has the first few.
+type Keys struct {
+	Count    uint64   `json:"count"`
+	Examples []string `json:"examples,omitempty"`
+}
+
+// Add counts a key.
+func (k *Keys) Add(key string) {
+	k.Count++
+	if len(k.Examples) < MaxExamples {
+		k.Examples = append(k.Examples, strings.Clone(key))
+	}
+}
+
+// Share is the comparison of the keys that fold recover writes back from one store.
+type Share struct {
+	*Comparison
+	Tally
+	// JournalErr is why the journal could not be read, if so. A purged key then gets a plain delete.
+	JournalErr error
+}
+
+// Tally sums up the steps of a comparison.
+type Tally struct {
+	Same                        uint64
+	Add, Change, Delete, Unsure Keys
+	// Outliving has the rows that get their whole TTL again, since their tables keep expired rows.
+	Outliving Keys
+	// Later has all keys that were written after the loss, and Rewritten counts those that got the store's value.
+	Later     []string
+	Rewritten uint64
+	Contested []shares.Contested
+	// First is the first key that needs a write or a decision, or "".
+	First string
+	// Bytes is the size of the keys and values to write.
+	Bytes uint64
+}
+
+// Writes returns the number of writes.
+func (t *Tally) Writes() uint64 { return t.Add.Count + t.Change.Count + t.Delete.Count }
+
+// CompareShare compares the keys of a store's scope that are not others' with the bucket.
+func CompareShare(ctx context.Context, s store.Store, b kv.Bucket, scope kv.Scope, others shares.Region) (*Share, error) {
+	isOwn := func(key string) bool { return !others.Contains(key) }
+	c, err := Compare(ctx, s, b, Options{Scope: scope, Takes: isOwn, forSwitch: true})
+	if err != nil {
+		return nil, err
+	}
+
+	share := &Share{Comparison: c, JournalErr: c.FindDeletes(ctx)}
+	return share, share.count(ctx)
+}
+
+// Vouch makes the share write the newest values of some contested keys, which another node serves.
+func (s *Share) Vouch(ctx context.Context, keys []string) error {
+	if len(keys) == 0 {
+		return nil
+	}
+
+	s.vouched = map[string]bool{}
+	for _, key := range keys {
+		s.vouched[key] = true
+	}
+	return s.count(ctx)
+}
+
+func (s *Share) count(ctx context.Context) error {
+	s.Tally = Tally{}
+	return s.Each(ctx, func(step Step) error {
+		s.note(step)
+		return nil
+	})
+}
+
+func (t *Tally) note(s Step) {
+	if s.contested != nil {
+		t.Contested = append(t.Contested, *s.contested)
+	}
+	if s.Rewritten {
+		t.Rewritten++
+	}
+
+	switch s.Verdict {
+	case Same:
+		t.Same++
+		return
+	case Later:
+		t.Later = append(t.Later, strings.Clone(s.Key))
+		return
+	case Owned, Outside:
+		return
+	case Add:
+		t.Add.Add(s.Key)
+	case Change:
+		t.Change.Add(s.Key)
+	case Delete:
+		t.Delete.Add(s.Key)
+	case Unsure:
+		t.Unsure.Add(s.Key)
+	}
+
+	if t.First == "" {
+		t.First = strings.Clone(s.Key)
+	}
+	t.Bytes += uint64(len(s.Key) + len(s.value.Bytes))
+	if s.OutlivesTTL && (s.Verdict == Add || s.Verdict == Change) {
+		t.Outliving.Add(s.Key)
+	}
+}
+
+// WritesOutside returns a key outside a region that the share writes or deletes, or "".
+func (s *Share) WritesOutside(ctx context.Context, r shares.Region) (key string, _ error) {
+	if r.Covers(s.options.Scope) {
+		return "", nil
+	}
+
+	err := s.Each(ctx, func(step Step) error {
+		isWrite := slices.Contains([]Verdict{Add, Change, Delete}, step.Verdict)
+		if key == "" && isWrite && !r.Contains(step.Key) {
+			key = strings.Clone(step.Key)
+		}
+		return nil
+	})
+	return key, err
+}
+
+// switchTime is how long the nodes may need to switch to the bucket after a comparison.
+const switchTime = 10 * time.Minute
+
+// agesOutSoon reports whether the max age may remove a message before the nodes have switched. They would then drop
+// its row, although they keep evicted ones.
+func (c *Comparison) agesOutSoon(written int64) bool {
+	maxAge := c.Log.Retention.MaxAge
+	if !c.options.forSwitch || maxAge <= 0 || c.Log.ServerTime.IsZero() {
+		return false
+	}
+
+	left := time.Unix(0, written).Add(maxAge).Sub(c.Log.ServerTime)
+	return left < min(maxAge/2, switchTime)
+}
+
+// Refusal returns the reason and the hint of an error which says that a store can't be the source of a restore. It
+// returns false for any other error.
+func Refusal(err error) (why, hint string, ok bool) {
+	r, ok := errors.AsType[*refusal](err)
+	if !ok {
+		return "", "", false
+	}
+	return r.why, r.hint, true
+}

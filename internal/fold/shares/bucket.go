@@ -1,0 +1,40 @@
+package shares
+
+import (
+	"slices"
+	"time"
+
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// IsRestored reports whether the bucket was restored from a backup or has lost only its newest writes, and was not
+// started afresh. Somebody may have done that on purpose. oldest is the time of its oldest message, or zero, and
+// written that of the last message that the asking node has applied.
+func (s Survey) IsRestored(oldest time.Time, written int64) bool {
+	if s.Log.Last == 0 {
+		return false
+	}
+
+	for _, n := range s.In(Waits) {
+		written = max(written, n.LastWritten)
+	}
+	hasOldMessage := !oldest.IsZero() && oldest.UnixNano() <= written
+
+	// Writers may have replaced all messages of a backup. But a stream that has lost its files begins again at 1.
+	isSameLog := slices.ContainsFunc(s.In(Waits), func(n Node) bool { return n.Log == s.Log.Created.UnixNano() })
+	return hasOldMessage || (isSameLog && s.Log.First > 1)
+}
+
+// messageOverhead is about what the server stores for a conditional write, besides its key and its value.
+const messageOverhead = 160
+
+// Room returns how large a bucket that discards old values must be for some writes, whose keys and values have size
+// bytes. It leaves a tenth free for the writers until the nodes have switched. Any other bucket fits.
+func Room(log kv.LogInfo, writes, size uint64) (need uint64, fits bool) {
+	withSpare := func(n uint64) uint64 { return n + n/9 }
+	need = withSpare(log.Bytes + size + writes*(messageOverhead+uint64(len(log.Bucket))))
+
+	hasBytes := log.MaxBytes == 0 || need <= log.MaxBytes
+	hasMessages := log.MaxMessages == 0 || withSpare(log.Messages+writes) <= log.MaxMessages
+	return need, hasBytes && hasMessages
+}

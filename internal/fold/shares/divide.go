@@ -1,0 +1,107 @@
+package shares
+
+import "slices"
+
+// Division says which keys each source writes back.
+type Division struct {
+	Survey
+	// Progress is the record of the earlier runs.
+	Progress Progress
+
+	sources []Node
+	// incomplete has the instances that may lack rows which another node has.
+	incomplete map[string]bool
+}
+
+// Divide divides the keys among the sources of a survey.
+func Divide(s Survey, p Progress) Division {
+	d := Division{Survey: s, Progress: p, sources: s.Sources(), incomplete: map[string]bool{}}
+	for _, n := range d.sources {
+		keepsMore := func(other Node) bool { return !other.Drops && overlap(n.Scope, other.Scope) }
+		d.incomplete[n.Instance] = n.MayLack || (n.Drops && slices.ContainsFunc(d.sources, keepsMore))
+	}
+	return d
+}
+
+// outranks reports whether a is a better source than b for the keys that both have. If neither is, either may write.
+func (d Division) outranks(a, b Node) bool {
+	if a.Applied != b.Applied {
+		return a.Applied > b.Applied
+	}
+	return !d.incomplete[a.Instance] && d.incomplete[b.Instance]
+}
+
+// Others returns the keys that n must leave alone. The rest of its scope is its share.
+func (d Division) Others(n Node) Region {
+	others := d.Permitted
+	for _, other := range d.sources {
+		if d.outranks(other, n) && overlap(other.Scope, n.Scope) {
+			others = others.With(other.Scope)
+		}
+	}
+	for _, e := range d.Progress.Sources { // a node that has done its part may be gone
+		if e.isDone(d.Log) && e.Applied > n.Applied {
+			others = others.With(e.Scope.Scope)
+		}
+	}
+	return others
+}
+
+// HasShare reports whether n is the source of any key.
+func (d Division) HasShare(n Node) bool { return d.isSource(n) && !d.Others(n).Covers(n.Scope) }
+
+// Owners returns the sources that have a share, the furthest first.
+func (d Division) Owners() []Node {
+	return slices.DeleteFunc(slices.Clone(d.sources), func(n Node) bool { return !d.HasShare(n) })
+}
+
+// InsteadOf returns the owner on which to run the command in place of n, which has no share. It prefers one that has
+// some of n's keys.
+func (d Division) InsteadOf(n Node) (Node, bool) {
+	owners := d.Owners()
+	if len(owners) == 0 {
+		return Node{}, false
+	}
+	i := slices.IndexFunc(owners, func(owner Node) bool { return overlap(owner.Scope, n.Scope) })
+	return owners[max(i, 0)], true
+}
+
+// A Claim is the share of an owner: the keys of its scope that are not in Others.
+type Claim struct {
+	Node
+	Others Region
+}
+
+// Remaining returns the shares that may still have to be written once own has written its share. Of several owners
+// with the same rows, it returns one.
+func (d Division) Remaining(own Node) (claims []Claim) {
+	handled := []Node{own}
+	for _, n := range d.Owners() {
+		others := d.Others(n)
+		for _, h := range handled {
+			// Nodes that reject values can differ in the rows that they serve, although they are equally far.
+			hasSameRows := h.Instance == own.Instance || h.Rejected == n.Rejected
+			if h.Applied == n.Applied && hasSameRows {
+				others = others.With(h.Scope)
+			}
+		}
+
+		if !others.Covers(n.Scope) {
+			claims = append(claims, Claim{n, others})
+			handled = append(handled, n)
+		}
+	}
+	return claims
+}
+
+// Released returns the keys for a permit, once all shares are written. The nodes of other keys compare themselves with
+// the bucket before they switch, so a node that is down does not lose changes that no source was known to have.
+func (d Division) Released(vouched Region) Region {
+	released := d.Permitted
+	for _, n := range d.sources {
+		if vouched.Covers(n.Scope) {
+			released = released.With(n.Scope)
+		}
+	}
+	return released
+}

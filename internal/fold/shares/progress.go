@@ -1,0 +1,149 @@
+package shares
+
+import (
+	"slices"
+
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// ProgressFormat is Progress.Format.
+const ProgressFormat = 1
+
+// Progress is what a run of fold recover leaves for the next. Without it, a node that is restarted between two runs
+// would no longer be a witness, and the share of one that is shut down would pass to an older node.
+type Progress struct {
+	Format int `json:"format"`
+	// From and To are the creation times of the lost log and of the present one.
+	From int64 `json:"from_log,string"`
+	To   int64 `json:"to_log,string"`
+	// Issued is the server's time of the last run, in Unix nanoseconds.
+	Issued int64 `json:"issued,string"`
+	// Vouched has the keys that had a witness, or for which the operator has gone on without one.
+	Vouched RegionText `json:"vouched"`
+	Sources []Entry    `json:"sources"`
+}
+
+// Entry is a source that a run has chosen.
+type Entry struct {
+	Node    string    `json:"node"`
+	Scope   ScopeText `json:"scope"`
+	Applied uint64    `json:"applied,string"`
+	// Begun is true if a run may have written some of its share.
+	Begun bool `json:"begun,omitempty"`
+	// Done is true if a run has written all of it. The bucket's last revision was then DoneAt.
+	Done   bool   `json:"done,omitempty"`
+	DoneAt uint64 `json:"done_at,string,omitempty"`
+}
+
+// ScopeText and RegionText are encoded as the text of a scope.
+type (
+	ScopeText  struct{ kv.Scope }
+	RegionText struct{ Region }
+)
+
+func (s ScopeText) MarshalText() ([]byte, error)  { return []byte(s.String()), nil }
+func (r RegionText) MarshalText() ([]byte, error) { return []byte(r.String()), nil }
+
+func (s *ScopeText) UnmarshalText(text []byte) (err error) {
+	s.Scope, err = kv.ParseScope(string(text))
+	return err
+}
+
+func (r *RegionText) UnmarshalText(text []byte) (err error) {
+	r.Region, err = ParseRegion(string(text))
+	return err
+}
+
+// isDone reports whether the share was written, unless the bucket has lost writes again.
+func (e Entry) isDone(log kv.LogInfo) bool { return e.Done && e.DoneAt <= log.Last }
+
+// includes reports whether the entry's store has all changes that n has.
+func (e Entry) includes(n Node) bool { return e.Applied >= n.Applied && e.Scope.Covers(n.Scope) }
+
+// IsAbout reports whether the record is about the loss that has stopped a store, and not about an earlier one. from is
+// the creation time of the store's log, and written the server time of its last message.
+func (p Progress) IsAbout(from, written int64, log kv.LogInfo) bool {
+	return p.Format == ProgressFormat && p.From == from && p.To == log.Created.UnixNano() && written <= p.Issued
+}
+
+// Knows reports whether an earlier run has seen n, or a node that has all its changes.
+func (p Progress) Knows(n Node) bool {
+	return slices.ContainsFunc(p.Sources, func(e Entry) bool { return e.includes(n) })
+}
+
+// IsDone reports whether a run has written n's share.
+func (d Division) IsDone(n Node) bool {
+	return slices.ContainsFunc(d.Progress.Sources, func(e Entry) bool { return e.isDone(d.Log) && e.includes(n) })
+}
+
+// Begin returns the record with which own begins to write. It forgets the sources that have gone meanwhile, since the
+// operator has been told of those.
+func (d Division) Begin(own Node, vouched Region) Progress {
+	p := Progress{
+		Format:  ProgressFormat,
+		From:    own.Log,
+		To:      d.Log.Created.UnixNano(),
+		Issued:  max(d.Log.ServerTime.UnixNano(), 0),
+		Vouched: RegionText{vouched},
+	}
+	p.Sources = slices.DeleteFunc(slices.Clone(d.Progress.Sources), d.isGone)
+
+	for _, n := range d.Owners() {
+		if !p.Knows(n) {
+			p.Sources = append(p.Sources, entryOf(n))
+		}
+	}
+	p.entry(own).Begun = true
+	return p
+}
+
+// Finish records that own has written its share, after which the bucket ended at a revision.
+func (p *Progress) Finish(own Node, last uint64) {
+	e := p.entry(own)
+	e.Done = true
+	e.DoneAt = last
+}
+
+func entryOf(n Node) Entry { return Entry{Node: n.Name, Scope: ScopeText{n.Scope}, Applied: n.Applied} }
+
+// entry returns the entry for n's scope and cursor, which it adds if there is none.
+func (p *Progress) entry(n Node) *Entry {
+	i := slices.IndexFunc(p.Sources, func(e Entry) bool { return e.includes(n) && entryOf(n).includesEntry(e) })
+	if i < 0 {
+		i = len(p.Sources)
+		p.Sources = append(p.Sources, entryOf(n))
+	}
+	return &p.Sources[i]
+}
+
+func (e Entry) includesEntry(other Entry) bool {
+	return e.includes(Node{Scope: other.Scope.Scope, Applied: other.Applied})
+}
+
+// isGone reports whether the entry's share is still to be written, and no running node has its changes.
+func (d Division) isGone(e Entry) bool {
+	return !e.isDone(d.Log) && !d.reached(e.Applied).Covers(e.Scope.Scope)
+}
+
+// reached returns the keys for which a source has applied a revision, or which need no source any more.
+func (d Division) reached(revision uint64) Region {
+	reached := d.Permitted
+	for _, n := range d.sources {
+		if n.Applied >= revision {
+			reached = reached.With(n.Scope)
+		}
+	}
+	for _, e := range d.Progress.Sources {
+		if e.isDone(d.Log) && e.Applied >= revision {
+			reached = reached.With(e.Scope.Scope)
+		}
+	}
+	return reached
+}
+
+// isLate reports whether n has come up after a run began to write some of its keys from an older store.
+func (d Division) isLate(n Node) bool {
+	return !d.Progress.Knows(n) && slices.ContainsFunc(d.Progress.Sources, func(e Entry) bool {
+		return e.Begun && e.Applied < n.Applied && overlap(e.Scope.Scope, n.Scope)
+	})
+}

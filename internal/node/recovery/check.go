@@ -1,0 +1,184 @@
+package recovery
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/typedfold/fold/internal/fold/restore"
+	"github.com/typedfold/fold/internal/fold/shares"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// This file compares the node's share with the bucket, and finds what is in the way before anything is written.
+
+func (r *run) compare(ctx context.Context) (*restore.Share, error) {
+	r.Operator.Step("comparing the store with the bucket")
+	share, err := restore.CompareShare(ctx, r.Store, r.Bucket, r.Scope, r.division.Others(r.own))
+	if why, hint, ok := restore.Refusal(err); ok {
+		return nil, r.refuse(unfitStore(why, hint))
+	}
+	return share, err
+}
+
+// check ends the run if writing the share may lose or undo a change. It returns the keys for which no node that is down
+// can be much further than the sources, or for which the operator accepts that.
+func (r *run) check(ctx context.Context, share *restore.Share) (vouched shares.Region, _ error) {
+	contest, err := r.contest(ctx, share)
+	if err != nil {
+		return vouched, err
+	}
+	if contest.Better != nil {
+		return vouched, r.elsewhere(*contest.Better, fmt.Sprintf(
+			"it serves rows that this node lacks because of rejected values, such as %q", contest.Keys[0]))
+	}
+	if err := r.plan(ctx, share); err != nil {
+		return vouched, err
+	}
+
+	obstacles := fleetObstacles(r.division.Risks(), r.result.Bucket)
+	if len(contest.Rivals) > 0 {
+		obstacles = append(obstacles, rejectedValues(contest))
+	}
+
+	vouched, isKnown, err := r.vouch(ctx, share)
+	if err != nil {
+		return vouched, err
+	}
+	if !isKnown {
+		obstacles = append(obstacles, notFollowing(r.division, r.facts.LastMessage().UnixNano))
+	}
+
+	ofRows, err := r.rowObstacles(ctx, share)
+	if err != nil {
+		return vouched, err
+	}
+	if err := r.overcome(append(obstacles, ofRows...)); err != nil {
+		return vouched, err
+	}
+
+	r.noteRows(share, contest)
+	return vouched, nil
+}
+
+// contest asks the other waiting nodes about the keys that they may serve differently, and adds those to the share
+// whose newest value one of them accepts.
+func (r *run) contest(ctx context.Context, share *restore.Share) (c shares.Contest, _ error) {
+	if len(share.Contested) == 0 {
+		return c, nil
+	}
+
+	r.Operator.Step("asking the nodes which rows they serve")
+	peers := r.division.Where(func(n shares.Node) bool {
+		hasKey := func(k shares.Contested) bool { return n.Scope.Contains(k.Key) }
+		isPeer := n.State == shares.Waits && n.Instance != r.own.Instance
+		return isPeer && slices.ContainsFunc(share.Contested, hasKey)
+	})
+	keys := make([]string, len(share.Contested))
+	for i, k := range share.Contested {
+		keys[i] = k.Key
+	}
+
+	served, err := r.nodes.Served(ctx, keys, peers)
+	if err != nil {
+		return c, err
+	}
+	c = r.division.Judge(r.own, share.Contested, peers, served)
+	r.served = c.Vouched
+	return c, share.Vouch(ctx, r.served)
+}
+
+// plan sets Result.Plan.
+func (r *run) plan(ctx context.Context, share *restore.Share) error {
+	var oldest time.Time
+	switch first, err := r.Bucket.EntryFrom(ctx, 1); {
+	case err == nil:
+		oldest = first.Time()
+	case !errors.Is(err, kv.ErrKeyNotFound):
+		return fmt.Errorf("read the bucket's oldest message: %w", err)
+	}
+
+	p := &Plan{Node: r.own.Name, Revision: r.own.Applied, Add: share.Add, Change: share.Change, Delete: share.Delete}
+	p.Restored = r.division.IsRestored(oldest, r.facts.LastMessage().UnixNano)
+	for _, key := range share.Later {
+		p.Later.Add(key)
+	}
+	r.result.Plan = p
+	return nil
+}
+
+// vouch returns the result of check. isKnown is false if the share has keys for which nobody can vouch.
+func (r *run) vouch(ctx context.Context, share *restore.Share) (vouched shares.Region, isKnown bool, _ error) {
+	vouched = r.division.Vouched()
+	key, err := share.WritesOutside(ctx, vouched)
+	if err != nil || (key == "" && !vouched.IsEmpty()) {
+		return vouched, true, err
+	}
+
+	if gap, ok := r.division.GapOf(r.own); ok {
+		isKnown, err = r.nodes.Received(ctx, gap)
+	}
+	return vouched.With(r.Scope), isKnown, err
+}
+
+// rowObstacles returns the obstacles that the comparison shows.
+func (r *run) rowObstacles(ctx context.Context, share *restore.Share) (all []Obstacle, _ error) {
+	if r.result.Plan.Restored && !r.MayWriteBack && !r.DryRun {
+		all = append(all, restored())
+	}
+	if share.Unsure.Count > 0 {
+		all = append(all, unsureKeys(share.Unsure, r.Path))
+	}
+	if rows := share.Same + share.Change.Count + share.Delete.Count; 2*share.Delete.Count > rows {
+		all = append(all, massDelete(share.Delete, rows, r.Path))
+	}
+	if need, fits := shares.Room(share.Log, share.Writes(), share.Bytes); !fits {
+		all = append(all, noRoom(share.Log, need))
+	}
+
+	// An earlier run that knew of this node has used no older store for its keys.
+	if share.Rewritten > 0 && len(share.Later) > 0 && !r.division.Progress.Knows(r.own) {
+		outdated, _ := share.Outdated(ctx, share.Later) // without a journal, there is no sign of that
+		if len(outdated) > 0 {
+			all = append(all, olderValues(outdated))
+		}
+	}
+
+	if share.Add.Count > 0 {
+		isCompacted, err := share.CompactedLater(ctx, r.Bucket)
+		if err != nil {
+			return nil, fmt.Errorf("check whether the bucket was compacted: %w", err)
+		}
+		if isCompacted {
+			all = append(all, compacted(share.Add))
+		}
+	}
+	return all, nil
+}
+
+// noteRows notes what the operator should know about the rows of the share.
+func (r *run) noteRows(share *restore.Share, c shares.Contest) {
+	if share.JournalErr != nil {
+		r.note("purge revoked keys again", "the journal can't be read, so a purged key gets a plain delete: %v",
+			share.JournalErr)
+	}
+	if share.Outliving.Count > 0 {
+		r.note("delete those that should have ended",
+			"rows with a TTL get all of it again, since their tables keep expired rows: %s", keyList(share.Outliving))
+	}
+	if len(c.Unknown) > 0 {
+		r.note("if a program that is not running needs them, take them from this node's safety copy",
+			"keys that have reached their max age and are in no running node's tables are not written back: %s",
+			keyList(keysOf(c.Unknown)))
+	}
+
+	log := &share.Log
+	maxAge := log.Retention.MaxAge
+	hasAgedOut := maxAge > 0 && log.First > 1 && log.ServerTime.Sub(log.Created) > maxAge
+	if hasAgedOut && share.Add.Count > 0 && !r.result.Plan.Restored {
+		r.note("repeat the writes and deletes of that time",
+			"the new bucket is older than its max age of %v, so it may have evicted changes from after the loss", maxAge)
+	}
+}

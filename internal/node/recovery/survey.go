@@ -1,0 +1,203 @@
+package recovery
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/typedfold/fold/internal/fold/ahead"
+	"github.com/typedfold/fold/internal/fold/shares"
+	"github.com/typedfold/fold/internal/node/heal"
+	"github.com/typedfold/fold/internal/store/layout"
+	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/runtime/fleet"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+const (
+	// noticeTime is how long the nodes have to notice the loss, and to enter a new roster.
+	noticeTime = 45 * time.Second
+	// answerTime is how long a node may be silent before it counts as missing.
+	answerTime = 5 * time.Second
+	// surveyPause is the time between two surveys.
+	surveyPause = 250 * time.Millisecond
+)
+
+// open reads the store's facts and opens the fleet. isLost is true if the store can't resume from the bucket, since
+// that was re-created or restored.
+func (r *run) open(ctx context.Context) (isLost bool, err error) {
+	switch {
+	case r.Status == nil:
+		return false, r.refuse(notRunning(r.Path))
+	case r.Status.Fleet == nil:
+		return false, r.refuse(noJoin())
+	}
+	if r.facts, err = layout.FactsOf(r.Store); err != nil {
+		return false, err
+	}
+
+	log, err := r.Bucket.Info(ctx)
+	if err != nil {
+		return false, err
+	}
+	if log.Mirror {
+		return false, r.refuse(isMirror(log.Bucket))
+	}
+
+	if r.fleet, err = fleet.Open(ctx, r.JS, log.Bucket); err != nil {
+		return false, err
+	}
+	r.nodes = ahead.Of(r.fleet)
+	if r.facts.Cursor.IsNone() {
+		return false, nil
+	}
+
+	w, err := r.Bucket.Open(ctx, kv.OpenRequest{Scope: r.Scope, After: r.facts.Cursor, Known: r.facts.Log})
+	switch {
+	case err == nil:
+		_ = w.Close(ctx) // the server removes it otherwise
+		return false, nil
+	case errors.Is(err, kv.ErrCursorExpired):
+		return false, nil
+	case errors.Is(err, kv.ErrLogReplaced), errors.Is(err, kv.ErrLogRewound):
+		return true, nil
+	}
+	return false, err
+}
+
+// surveyWhenSettled surveys the nodes until each has either stopped or caught up, or the time for that is over.
+func (r *run) surveyWhenSettled(ctx context.Context, isLost bool) error {
+	r.Operator.Step("asking the nodes")
+	for began := time.Now(); ; {
+		s, err := r.survey(ctx)
+		waited := time.Since(began)
+
+		mayChange := errors.Is(err, fleet.ErrNoNodes) || (err == nil && r.mayChange(s, waited, isLost))
+		if !mayChange || waited > noticeTime {
+			if err != nil {
+				return err
+			}
+			return r.divide(ctx, s, isLost)
+		}
+		if err := backoff.Sleep(ctx, surveyPause); err != nil {
+			return err
+		}
+	}
+}
+
+// mayChange reports whether another survey may show more.
+func (r *run) mayChange(s shares.Survey, waited time.Duration, isLost bool) bool {
+	isOwn := func(n shares.Node) bool { return n.Name == r.Status.Fleet.Name && n.State != shares.Missing }
+	if !slices.ContainsFunc(s.Nodes, isOwn) && waited < answerTime {
+		return true
+	}
+	if !isLost { // the run only waits for the nodes
+		return false
+	}
+
+	isUndecided := func(n shares.Node) bool { return n.State == shares.Undecided && !n.AtSite }
+	isSilent := len(s.In(shares.Missing)) > 0 && waited < answerTime
+	isFilling := s.Young && !s.KeptRoster() && r.rosterMayBeNew(s)
+	return isFilling || isSilent || slices.ContainsFunc(s.Nodes, isUndecided)
+}
+
+// rosterMayBeNew reports whether the roster was created after the store's last write.
+func (r *run) rosterMayBeNew(s shares.Survey) bool {
+	return s.Log.ServerTime.Add(-s.RosterAge).UnixNano() > r.facts.LastMessage().UnixNano
+}
+
+func (r *run) survey(ctx context.Context) (shares.Survey, error) {
+	s, err := r.nodes.Survey(ctx)
+	if errors.Is(err, nats.ErrPermissionViolation) {
+		return s, r.refuse(mayNotAsk(r.result.Bucket, err))
+	}
+	if err != nil {
+		return s, fmt.Errorf("ask the nodes: %w", err)
+	}
+
+	r.result.Nodes = len(s.Nodes) - len(s.In(shares.Missing))
+	for _, n := range s.In(shares.Waits) {
+		r.waited[n.Name] = true
+		r.wasFenced = r.wasFenced || n.Fenced
+	}
+	return s, nil
+}
+
+// divide reads what earlier runs have left, and divides the keys among the nodes of a survey. It must follow the
+// survey, since the permit is the only trace of a further node that has just switched.
+func (r *run) divide(ctx context.Context, s shares.Survey, isLost bool) error {
+	var progress shares.Progress
+	if isLost {
+		permit, applies, err := heal.PermitOf(ctx, r.JS, r.facts.Cursor, r.facts.Log, s.Log)
+		if err == nil && applies {
+			r.permit = permit
+			r.result.Permitted = true
+			s.Permitted, err = releasedBy(permit)
+		}
+		if err != nil {
+			return fmt.Errorf("read the permit: %w", err)
+		}
+
+		if progress, err = heal.ReadProgress(ctx, r.JS, r.result.Bucket); err != nil {
+			return err
+		}
+		if !progress.IsAbout(r.facts.Log.CreatedUnixNano, r.facts.LastMessage().UnixNano, s.Log) {
+			progress = shares.Progress{}
+		}
+	}
+	r.division = shares.Divide(s, progress)
+
+	name := r.Status.Fleet.Name
+	own := s.Where(func(n shares.Node) bool { return n.Name == name && n.State != shares.Missing })
+	if len(own) != 1 {
+		return r.refuse(notInFleet(name, len(own)))
+	}
+	r.own = own[0]
+	return nil
+}
+
+// releasedBy returns the keys whose nodes obey a permit without a check.
+func releasedBy(p heal.Permit) (shares.Region, error) {
+	if p.Checked == "" {
+		return shares.Region{}.With(kv.AllKeys()), nil
+	}
+	return shares.ParseRegion(p.Checked)
+}
+
+// checkOwnNode ends the run unless the node that has answered waits with the store's rows, in a fleet whose nodes can
+// be ranked by their cursors.
+func (r *run) checkOwnNode() error {
+	if obstacles := settingObstacles(r.division.Risks()); len(obstacles) > 0 {
+		return r.refuse(obstacles...)
+	}
+
+	hasOtherLog := r.own.Log != 0 && r.own.Log != r.facts.Log.CreatedUnixNano
+	if r.own.State != shares.Waits || r.own.Applied != r.facts.Cursor.Revision() || hasOtherLog {
+		return r.refuse(notWaiting(r.Path))
+	}
+	r.own.Log = r.facts.Log.CreatedUnixNano
+	return nil
+}
+
+// nextOwner returns another node whose share may not be in the bucket yet.
+func (r *run) nextOwner(ctx context.Context) (_ shares.Node, why string, found bool) {
+	r.Operator.Step("asking the nodes what the bucket still lacks")
+	for _, claim := range r.division.Remaining(r.own) {
+		key, knows := r.nodes.Unwritten(ctx, claim, r.division.Log.Created.UnixNano())
+		switch {
+		case key != "":
+			return claim.Node, stillLacks(key), true
+		case !knows && !r.division.IsDone(claim.Node):
+			return claim.Node, "only a run there can tell whether the bucket has its changes", true
+		}
+	}
+	return shares.Node{}, "", false
+}
+
+func stillLacks(key string) string {
+	return fmt.Sprintf("the bucket still lacks its changes, such as that of %q", key)
+}

@@ -55,7 +55,8 @@ func (d Division) Risks() Risks {
 // mayHaveLostRows reports whether a node that does not wait may still have a store of the lost bucket.
 func (d Division) mayHaveLostRows(n Node) bool {
 	created := d.Log.Created.UnixNano()
-	isRecreated := !slices.ContainsFunc(d.sources, func(source Node) bool { return source.Log == created })
+	hasLog := func(source Node) bool { return source.Log == created || source.Log == 0 }
+	isRecreated := len(d.sources) > 0 && !slices.ContainsFunc(d.sources, hasLog)
 	hasNewLog := isRecreated && n.Log == created
 	return !n.InMemory && !hasNewLog
 }

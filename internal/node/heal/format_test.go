@@ -8,6 +8,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/fold/shares"
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
@@ -30,6 +31,27 @@ func TestFormatOfExports(t *testing.T) {
 		{"a failing exporter's reply", failingText, "failing"},
 	} {
 		testkit.Released(t, c.format, c.got, c.want)
+	}
+}
+
+func TestFormatOfProgress(t *testing.T) {
+	ctx, e := newExporter(t)
+	scope := testkit.Value(kv.ParseScope("a.,b."))
+	progress := shares.Progress{Format: shares.ProgressFormat, From: 1, To: 2, Issued: 3}
+	progress.Vouched.Region = shares.Region{}.With(scope)
+	progress.Sources = []shares.Entry{
+		{Node: "n1", Scope: shares.ScopeText{Scope: scope}, Applied: 4, Begun: true, Done: true, DoneAt: 5},
+		{Node: "n2", Applied: 6},
+	}
+	const want = `{"format":1,"from_log":"1","to_log":"2","issued":"3","vouched":"a.,b.","sources":[` +
+		`{"node":"n1","scope":"a.,b.","applied":"4","begun":true,"done":true,"done_at":"5"},` +
+		`{"node":"n2","scope":"\u003e","applied":"6"}]}`
+
+	testkit.Must(t, WriteProgress(ctx, e.JS, "edge", progress))
+	bucket := testkit.Value(e.JS.KeyValue(ctx, "edge-permit"))
+	testkit.Released(t, "the record of fold recover", testkit.Value(bucket.Get(ctx, "recover")).Value(), want)
+	if got, err := ReadProgress(ctx, e.JS, "edge"); !reflect.DeepEqual(got, progress) || err != nil {
+		t.Errorf("read %+v, %v; want %+v", got, err, progress)
 	}
 }
 

@@ -75,6 +75,7 @@ func (r *run) surveyWhenSettled(ctx context.Context, isLost bool) error {
 	for began := time.Now(); ; {
 		s, err := r.survey(ctx)
 		waited := time.Since(began)
+		r.keepFollowers(s)
 
 		mayChange := errors.Is(err, fleet.ErrNoNodes) || (err == nil && r.mayChange(s, waited, isLost))
 		if !mayChange || waited > noticeTime {
@@ -89,6 +90,17 @@ func (r *run) surveyWhenSettled(ctx context.Context, isLost bool) error {
 	}
 }
 
+// keepFollowers makes a node count as following if it was at the last survey. It is only behind the run's own writes.
+func (r *run) keepFollowers(s shares.Survey) {
+	followed := r.division.In(shares.Follows)
+	for i, n := range s.Nodes {
+		isSame := func(before shares.Node) bool { return before.Instance == n.Instance }
+		if n.State == shares.Undecided && slices.ContainsFunc(followed, isSame) {
+			s.Nodes[i].State = shares.Follows
+		}
+	}
+}
+
 // mayChange reports whether another survey may show more.
 func (r *run) mayChange(s shares.Survey, waited time.Duration, isLost bool) bool {
 	isOwn := func(n shares.Node) bool { return n.Name == r.Status.Fleet.Name && n.State != shares.Missing }
@@ -99,10 +111,11 @@ func (r *run) mayChange(s shares.Survey, waited time.Duration, isLost bool) bool
 		return false
 	}
 
-	isUndecided := func(n shares.Node) bool { return n.State == shares.Undecided && !n.AtSite }
-	isSilent := len(s.In(shares.Missing)) > 0 && waited < answerTime
+	risks := shares.Divide(s, shares.Progress{}).Risks()
+	mayNotice := func(n shares.Node) bool { return n.State == shares.Undecided && !n.AtSite }
+	isSilent := len(risks.Missing) > 0 && waited < answerTime
 	isFilling := s.Young && !s.KeptRoster() && r.rosterMayBeNew(s)
-	return isFilling || isSilent || slices.ContainsFunc(s.Nodes, isUndecided)
+	return isFilling || isSilent || slices.ContainsFunc(risks.Undecided, mayNotice)
 }
 
 // rosterMayBeNew reports whether the roster was created after the store's last write.

@@ -1,0 +1,290 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats-server/v2/server"
+
+	"github.com/typedfold/fold"
+	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/node/recovery"
+	"github.com/typedfold/fold/internal/testkit"
+	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
+	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
+	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/internal/testkit/nodetest"
+	"github.com/typedfold/fold/runtime/natskv"
+)
+
+func ordinaryFleet(t *testing.T) *lossFleet {
+	f := newLossFleet(t, natskv.BucketConfig{}, natstest.Options{})
+	f.set("old", "a.1", "a.2", "a.3", "b.1", "b.2", "b.3")
+	return f
+}
+
+// change adds, changes and deletes a row of a tenant.
+func (f *lossFleet) change(tenant string) {
+	f.set("new", tenant+".new", tenant+".1")
+	f.set("", tenant+".2")
+}
+
+func TestRecoverLeadsToTheFurthestNode(t *testing.T) {
+	f := ordinaryFleet(t)
+	stale, fresh := f.add("stale", ""), f.add("fresh", "")
+	f.recover(fresh.dir, recovery.NotNeeded)
+
+	f.stop(stale)
+	f.change("a")
+	f.catchUp(fresh)
+	f.recreate()
+	f.set("later", "b.1")
+	f.set("", "b.2")
+	f.start(stale)
+	pod := f.add("pod", "")
+
+	f.wantNext(pod, fresh)
+	f.wantNext(stale, fresh, "--force")
+	holdsAll(t, f.expect(t, cli.ExitOK, "recover", fresh.dir, "--dry-run"),
+		"Would write 4 changes", "route.a.new", "2 written after the loss", "Nothing was changed")
+	holdsAll(t, f.expect(t, cli.ExitUsage, "recover", fresh.dir), "add --yes")
+	if got := f.last(t); got != 2 {
+		t.Fatalf("the bucket is at revision %d before the operator has agreed, want 2", got)
+	}
+
+	holdsAll(t, f.expect(t, cli.ExitOK, "recover", fresh.dir, "--yes"),
+		"Wrote 4 changes", `Recovered: bucket "test" is followed by 3 nodes.`)
+	f.wantRows(stale, fresh, pod)
+	f.recover(stale.dir, recovery.NotNeeded)
+}
+
+func TestRecoverWritesToARestoredBucketOnlyIfTheOperatorSaysSo(t *testing.T) {
+	f := ordinaryFleet(t)
+	f.raw(t, "other.revoked", "a key of no table")
+	n := f.add("n", "")
+	restore := f.backUp()
+	f.change("a")
+	f.remove(t, "other.revoked")
+	f.catchUp(n)
+	restore()
+
+	obstacles := f.wantRefusal(n.dir, []string{"--force"}, "restored")
+	holdsAll(t, obstacles[0].Hint, "--write-back", "#roll-back-on-purpose")
+
+	answer := func(text string) result {
+		p := &program{keyboard: strings.NewReader(text)}
+		return runProgram(t, p, nil, []string{"recover", n.dir, "--yes", "--server", f.srv.URL()})
+	}
+	before := f.last(t)
+	if r := answer("n\n"); r.code != cli.ExitFailed || f.last(t) != before || !strings.Contains(r.err, "on purpose") {
+		t.Fatalf("after a no, got %+v and %d writes, want a question, a failure and none", r, f.last(t)-before)
+	}
+	if r := answer("y\n"); r.code != cli.ExitOK {
+		t.Fatalf("after a yes, got %+v, want success", r)
+	}
+
+	f.wantRows(n)
+	if e := f.entry(t, "other.revoked"); !e.Op.Removes() {
+		t.Errorf("the key of no table has the operation %v, want a delete", e.Op)
+	}
+}
+
+func TestRecoverRemembersANodeThatIsShutDownBetweenTwoRuns(t *testing.T) {
+	testkit.Long(t)
+	f := ordinaryFleet(t)
+	f.set("old", "c.1")
+	a, b, wide := f.add("a", "a"), f.add("b", "b"), f.add("wide", "")
+	f.stop(wide)
+	f.change("a")
+	f.change("b")
+	f.catchUp(a, b)
+	f.recreate()
+	f.start(wide)
+
+	// The witnesses of a and b have received all that the wide node has missed.
+	f.wantNext(wide, a)
+	f.wantNext(a, b)
+	f.stop(a)
+	f.recover(b.dir, recovery.Recovered)
+	f.wantRows(b, wide)
+
+	f.start(a)
+	f.recover(a.dir, recovery.Recovered)
+	f.wantRows(a)
+}
+
+func TestRecoverRefusesIfANodeThatIsDownMayBeFurther(t *testing.T) {
+	testkit.Long(t)
+	f := ordinaryFleet(t)
+	a, b, wide := f.add("a", "a"), f.add("b", "b"), f.add("wide", "")
+	f.stop(wide)
+	f.change("a")
+	f.change("b")
+	f.catchUp(a, b)
+	f.stop(a)
+	f.recreate()
+	f.start(wide)
+
+	obstacles := f.wantRefusal(wide.dir, nil, "not_following")
+	holdsAll(t, obstacles[0].Text, "b at 12, wide at 6", "last write was at 2")
+	f.wantNext(b, wide)
+
+	// This node is as far as the witness.
+	f.start(a)
+	f.recover(a.dir, recovery.Recovered)
+	f.wantRows(a, b, wide)
+}
+
+func TestRecoverDoesNotTrustANodeThatWasCutOff(t *testing.T) {
+	testkit.Long(t)
+	f := ordinaryFleet(t)
+	relay := natstest.NewRelay(t, f.srv.Addr())
+	cutOff := &lossNode{name: "cut-off", dir: t.TempDir(), url: relay.URL()}
+	f.start(cutOff)
+	fresh := f.add("fresh", "")
+
+	relay.Set(natstest.Refusing)
+	testkit.Must(t, f.srv.DropClients())
+	testkit.Retry(t, func() error { return f.js.Conn().Flush() })
+	f.change("a")
+	f.catchUp(fresh)
+	f.stop(fresh)
+	f.recreate()
+	relay.Set(natstest.Carrying)
+
+	testkit.Eventually(t, "the node stops", func() bool { return cutOff.db.Err() != nil })
+	f.wantRefusal(cutOff.dir, nil, "not_following")
+
+	out := f.expect(t, cli.ExitOK, "recover", cutOff.dir, "--yes", "--force")
+	holdsAll(t, out, "because of --force, although no running node was following")
+}
+
+func TestRecoverNeedsNoFlagAfterNATSHasLostItsDisk(t *testing.T) {
+	testkit.Long(t)
+	disk := t.TempDir()
+	f := newLossFleet(t, natskv.BucketConfig{}, natstest.Options{StoreDir: disk})
+	f.set("old", "a.1", "b.1")
+	f.ok(t, "fence", "test", "first")
+	n, other := f.add("n", ""), f.add("other", "a")
+
+	f.srv.Stop()
+	testkit.Must(t, os.RemoveAll(disk))
+	testkit.Must(t, f.srv.Restart())
+	testkit.Retry(t, func() error { return f.js.Conn().Flush() })
+	f.create(t, f.config)
+	pod := f.add("pod", "")
+
+	r := f.recover(n.dir, recovery.Recovered)
+	f.wantRows(n, other, pod)
+	if !slices.ContainsFunc(r.Notes, func(n recovery.Note) bool { return strings.Contains(n.Text, "had a fence") }) {
+		t.Errorf("got the notes %+v, want one about the lost fence", r.Notes)
+	}
+}
+
+func TestRecoverKeepsTheLastGoodValueOfAnotherNode(t *testing.T) {
+	testkit.Long(t)
+	f := ordinaryFleet(t)
+	older := f.add("older", "")
+	f.raw(t, "route.a.1", "\xff")
+	younger := f.add("younger", "")
+	f.catchUp(older, younger)
+	f.recreate()
+
+	f.wantNext(younger, older, "--force")
+	f.recover(older.dir, recovery.Recovered)
+	f.wantRows(older, younger)
+}
+
+func TestRecoverWritesAValueThatOnlyAnotherProgramAccepts(t *testing.T) {
+	testkit.Long(t)
+	f := ordinaryFleet(t)
+	rejectNew := fold.Derive(ft.RouteDesc, func(r *foldtestv1.Route) (bool, error) {
+		if r.GetNodeId() == "new" {
+			return false, fmt.Errorf("unknown node %q", r.GetNodeId())
+		}
+		return true, nil
+	}).Option()
+	earlier, later := f.add("earlier", "", rejectNew), f.add("later", "")
+	f.change("a")
+	f.catchUp(earlier, later)
+	f.recreate()
+
+	f.recover(earlier.dir, recovery.Recovered)
+	f.wantRows(later)
+}
+
+func TestRecoverOnABucketThatHasEvicted(t *testing.T) {
+	testkit.Long(t)
+	f := newLossFleet(t, natskv.BucketConfig{MaxAge: 4 * time.Second}, natstest.Options{})
+	keeper := f.add("keeper", "", fold.Artifacts())
+	otherDir := t.TempDir()
+	nodetest.Open(t, f.srv, otherDir, nodetest.NoBallast, fold.Join("other-tables", nil))
+	f.set("evicted", "a.1", "a.2", "b.1")
+	testkit.Eventually(t, "the bucket evicts the rows", func() bool {
+		return testkit.Value(f.bucket.Info(t.Context())).Messages == 0
+	})
+
+	f.set("new", "a.3")
+	younger := f.add("younger", "")
+	f.expect(t, cli.ExitOK, "wait", "--bucket", "test")
+	f.config.MaxAge = time.Hour
+	f.recreate()
+
+	if r := f.recover(younger.dir, recovery.Elsewhere, "--force"); r.Written > 0 {
+		t.Fatalf("the node without the evicted rows has written %d changes, want none", r.Written)
+	}
+	f.recover(otherDir, recovery.Recovered)
+	f.wantRows(keeper, younger)
+}
+
+func TestRecoverRefusesToOverfillABucketThatDiscards(t *testing.T) {
+	testkit.Long(t)
+	f := newLossFleet(t, natskv.BucketConfig{MaxBytes: 4 << 10, DiscardOld: true}, natstest.Options{})
+	n := f.add("n", "")
+	for i := range 100 {
+		f.set("kept", fmt.Sprint("a.", i))
+		f.catchUp(n)
+	}
+	f.recreate()
+
+	hint := f.wantRefusal(n.dir, []string{"--force"}, "no_room")[0].Hint
+	f.expect(t, cli.ExitOK, strings.Fields(printedCommands(hint)[0])[1:]...)
+	f.recover(n.dir, recovery.Recovered)
+	f.wantRows(n)
+}
+
+func TestRecoverRefusesTheSettingsThatNeedTheSeparateSteps(t *testing.T) {
+	testkit.Long(t)
+	f := ordinaryFleet(t)
+	alone := t.TempDir()
+	nodetest.Open(t, f.srv, alone, nodetest.NoBallast)
+	first := f.add("first", "")
+	f.stop(first)
+	f.recreate()
+	f.set("second", "a.1")
+	second := f.add("second", "")
+	f.recreate()
+
+	force := []string{"--force"}
+	f.wantRefusal(first.dir, force, "not_running")
+	holdsAll(t, f.wantRefusal(alone, force, "no_join")[0].Hint, "#the-separate-steps")
+	f.start(first)
+	f.wantRefusal(second.dir, force, "other_bucket")
+}
+
+func TestRecoverNeedsOnlyTheRolesThatItNames(t *testing.T) {
+	testkit.Long(t)
+	users := func(o *server.Options) { addUsers(o, "", "owner", "owner,observer") }
+	f := newLossFleet(t, natskv.BucketConfig{}, natstest.Options{Tune: users})
+	f.set("old", "a.1")
+	n := f.add("n", "")
+	f.recreate()
+
+	holdsAll(t, f.expectAs(t, "owner", cli.ExitFailed, "recover", n.dir, "--yes"), "--role owner,observer")
+	holdsNone(t, f.expectAs(t, "owner,observer", cli.ExitOK, "recover", n.dir, "--yes"), "Permissions Violation")
+	f.wantRows(n)
+}

@@ -48,7 +48,7 @@ func Make(ctx context.Context, b kv.Bucket, r Request) (*Plan, error) {
 	if b, err = originOf(ctx, b); err != nil {
 		return nil, err
 	}
-	c := &comparison{wanted: w, plan: &Plan{bucket: b, validate: r.Validate}}
+	c := &comparison{wanted: w, plan: &Plan{bucket: b, request: r, validate: r.Validate}}
 	err = c.read(ctx)
 	for n := 1; n < attempts && errors.Is(err, kv.ErrWatchLost) && pause(ctx, n) == nil; n++ {
 		err = c.read(ctx)

@@ -51,7 +51,7 @@ func (e *LargeChangeError) Error() string {
 
 // Hint returns advice for the operator.
 func (e *LargeChangeError) Hint() string {
-	return "check that the wanted rows are complete; if the change is meant, pass fold.Force() to Apply"
+	return "check that the wanted rows are complete; if the change is meant, pass fold.Force() to Apply or ApplyIn"
 }
 
 // staleError means that the bucket is no longer as the plan found it.

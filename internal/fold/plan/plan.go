@@ -140,7 +140,8 @@ type Plan struct {
 	Newest kv.KeyVersion
 
 	bucket   kv.Bucket
-	kept     Kept // nil unless kept rows exist for the plan
+	request  Request // zero in a plan from Of
+	kept     Kept    // nil unless kept rows exist for the plan
 	validate func(*rowcodec.Table, *kv.Update) error
 	shares   []LargeChangeError // of each pruned prefix, and of all rows
 }

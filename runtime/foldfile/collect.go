@@ -1,0 +1,149 @@
+package foldfile
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"strconv"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/dynamicpb"
+
+	"github.com/typedfold/fold/internal/cli/rowtext"
+	"github.com/typedfold/fold/internal/cli/spell"
+	"github.com/typedfold/fold/internal/row/rowcodec"
+	"github.com/typedfold/fold/internal/row/secret"
+)
+
+// table is a Table during one Read.
+type table struct {
+	*rowcodec.Table
+	each func(proto.Message) error
+	// places has the file and line of each row, by the result of keyOf.
+	places map[string]string
+}
+
+// collector gathers the rows of all files, before any is passed on.
+type collector struct {
+	tables []*table
+	rows   []rowtext.Row
+}
+
+func newCollector(tables []Table) (*collector, error) {
+	c := new(collector)
+	for _, t := range tables {
+		if _, isDynamic := t.zero.(*dynamicpb.Message); isDynamic || t.zero == nil {
+			return nil, errors.New("a table must come from Each, with a function that takes a generated message")
+		}
+		codec, err := rowcodec.Compile(t.zero.ProtoReflect().Type())
+		if err != nil {
+			return nil, err
+		}
+		if codec.Schema.KeyOnly() {
+			return nil, fmt.Errorf("the key of table %s has a variable that is not a field of its message", codec.Name)
+		}
+		isSame := func(other *table) bool { return other.Schema.Message == codec.Schema.Message }
+		if slices.ContainsFunc(c.tables, isSame) {
+			return nil, fmt.Errorf("table %s is given twice", codec.Name)
+		}
+		c.tables = append(c.tables, &table{Table: codec, each: t.each, places: map[string]string{}})
+	}
+	return c, nil
+}
+
+// read collects the rows of a file or a folder, and returns its mistakes.
+func (c *collector) read(fsys fs.FS, name string) error {
+	r := rowtext.Reader{FS: fsys, RefuseStatus: true, RefuseOmitted: true, Find: c.find, Each: c.add}
+	r.ReadPath(name)
+	if r.Err() == nil { // a file with a mistake may count as empty too
+		for _, file := range r.Empty {
+			r.Add(rowtext.Mistake{File: file, Reason: "it has no rows; if that is meant, remove it"})
+		}
+	}
+	for _, file := range slices.DeleteFunc(r.Skipped, r.Covers) {
+		const reason = "it is hidden, or not a .yaml, .yml, .json, .jsonl or .ndjson file; rename it, or move it away"
+		r.Add(rowtext.Mistake{File: file, Reason: reason})
+	}
+	return r.Err()
+}
+
+// find returns the table that a file names.
+func (c *collector) find(name string) (rowtext.Table, error) {
+	found := spell.Named(name, c.tables, func(t *table) (string, string) {
+		return string(t.Schema.Message), t.Schema.GoName
+	})
+	switch {
+	case len(found) == 0:
+		const advice = "correct the name, or add a foldfile.Each"
+		return rowtext.Table{}, fmt.Errorf("the program reads no table %q; %s", name, advice)
+	case len(found) > 1:
+		return rowtext.Table{}, fmt.Errorf("%d tables are named %q; use a full name", len(found), name)
+	}
+	return rowtext.Table{Schema: found[0].Schema, Type: found[0].Message, HasSecrets: found[0].HasSecrets()}, nil
+}
+
+func (c *collector) tableOf(row rowtext.Row) *table {
+	return c.tables[slices.IndexFunc(c.tables, func(t *table) bool { return t.Schema == row.Table })]
+}
+
+func (c *collector) add(row rowtext.Row) error {
+	if what := beyondMessage(row); what != "" {
+		return fmt.Errorf("only the fold command can apply %s", what)
+	}
+
+	t := c.tableOf(row)
+	key := t.keyOf(row.Message)
+	if first, twice := t.places[key]; twice {
+		return fmt.Errorf("duplicate: %s has the same key", first)
+	}
+	t.places[key] = placeOf(row)
+	c.rows = append(c.rows, row)
+	return nil
+}
+
+// beyondMessage names what a row has that its message can't hold, or returns "".
+func beyondMessage(row rowtext.Row) string {
+	switch {
+	case row.InUndoFile:
+		return "an undo file"
+	case row.Message == nil:
+		return "$delete or $raw"
+	case row.TTL != 0:
+		return "$ttl"
+	case row.HasError:
+		return "$error"
+	case row.Keeps, row.PlaceholderAsText:
+		return "the placeholder " + secret.Placeholder
+	}
+	return ""
+}
+
+// keyOf returns a text that is the same for two rows if their key fields are, in their canonical spelling.
+func (t *table) keyOf(m proto.Message) string {
+	var key strings.Builder
+	m = t.Respell(m, nil)
+	for i := range t.Schema.Vars {
+		value := protoreflect.ValueOfMessage(m.ProtoReflect())
+		for _, field := range t.Schema.Vars[i].Path {
+			value = value.Message().Get(field)
+		}
+		writeValue(&key, value)
+	}
+	return key.String()
+}
+
+// writeValue writes a scalar, or the fields of a message such as a Timestamp.
+func writeValue(to *strings.Builder, value protoreflect.Value) {
+	m, isMessage := value.Interface().(protoreflect.Message)
+	if !isMessage {
+		to.WriteString(strconv.Quote(value.String()))
+		return
+	}
+	fields := m.Descriptor().Fields()
+	for i := range fields.Len() {
+		writeValue(to, m.Get(fields.Get(i)))
+	}
+}

@@ -105,7 +105,9 @@ func (w *editCommand) saveDraft() (path string, err error) {
 			return "", err
 		}
 	}
-	if err := rowtext.NewPrinter(&w.draft, rowtext.YAMLRow, w.table.Types).Print(row); err != nil {
+	printer := rowtext.NewPrinter(&w.draft, rowtext.YAMLRow, w.table.Types)
+	printer.Blocks = true
+	if err := printer.Print(row); err != nil {
 		return "", err
 	}
 	file, err := os.CreateTemp(w.env("TMPDIR"), "fold-edit-*.yaml")

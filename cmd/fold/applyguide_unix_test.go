@@ -86,6 +86,7 @@ func TestApplyGuide(t *testing.T) {
 			example, err := os.ReadFile(filepath.Join(schema, "routes/v1/routes.proto"))
 			testkit.Must(w.t, err)
 			holdsAll(t, string(example), text)
+		case language == "go", language == "output": // package samples runs them
 		case language == "text":
 			holdsAll(t, last, text)
 		case strings.Contains(text, "--min-nodes"):

@@ -25,6 +25,9 @@ func (b *Bucket) Heartbeats(ctx context.Context, create bool) (kv.Bucket, error)
 	ctx, cancel := b.stream.Deadline(ctx)
 	defer cancel()
 	b, err := b.writeTarget(ctx)
+	if err == nil {
+		err = b.checkNotPromoted(ctx)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -42,6 +45,7 @@ func (b *Bucket) Heartbeats(ctx context.Context, create bool) (kv.Bucket, error)
 		return nil, err
 	}
 	beats.api.Heartbeats = true
+	beats.via = b
 	if err := beats.stream.Connected(ctx); err != nil {
 		return nil, err
 	}

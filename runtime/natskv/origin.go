@@ -19,12 +19,13 @@ import (
 // write would be stored once the link is back. So a mirror stands in for its origin only while it hears from it.
 
 // writeTarget opens the bucket and returns the one that stores its writes, or the mirror that stands in for it.
+// A promoted mirror is returned too, so that reads use it. It refuses writes.
 func (b *Bucket) writeTarget(ctx context.Context) (*Bucket, error) {
 	if err := b.ready(ctx); err != nil {
 		return nil, err
 	}
 	config := &b.stream.Settings.Load().Config
-	if config.Mirror == nil || b.stream.CheckKeyStored(config, "") != nil {
+	if config.Mirror == nil || b.stream.CheckKeyStored(config, "") != nil || b.isPromoted(ctx) {
 		return b, nil
 	}
 	for origin := b.origin.Load(); origin != nil; origin = b.origin.Load() {

@@ -14,6 +14,9 @@ import (
 // Deletes pass, so that rows can be removed from one.
 func (b *Bucket) rowTarget(ctx context.Context, ops ...kv.BatchOp) (*Bucket, error) {
 	target, err := b.writeTarget(ctx)
+	if err == nil {
+		err = target.checkNotPromoted(ctx)
+	}
 	if err != nil {
 		return nil, err
 	}

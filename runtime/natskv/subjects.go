@@ -25,6 +25,7 @@ func (b *Bucket) locate(ctx context.Context, c *jetstream.StreamConfig) (err err
 		b.stream.Prefix, err = b.stream.StreamKeys(c)
 	} else if target, err = b.originOf(m); err == nil {
 		b.origin.Store(target)
+		b.mirrored = m.Name
 		b.stream.Prefix, err = b.mirrorKeys(ctx, m, target)
 	}
 	if err != nil {
@@ -51,6 +52,7 @@ func (b *Bucket) originOf(m *jetstream.StreamSource) (_ *Bucket, err error) {
 	}
 	origin := bucketOf(js, m.Name, cfg)
 	origin.depth, origin.mutators = b.depth+1, b.mutators
+	origin.via = b
 	return origin, nil
 }
 

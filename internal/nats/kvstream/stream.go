@@ -101,6 +101,18 @@ func (st *Stream) Connected(ctx context.Context) error {
 	return err
 }
 
+// WhyDown returns an error if the connection is known to be down. It does not wait for the connection's mutex.
+func (st *Stream) WhyDown() error {
+	if err := natsdial.Failure(st.API.Conn); err != nil {
+		return fmt.Errorf("%w: %v", ErrNotConnected, err)
+	}
+	switch status := natsdial.Status(st.API.Conn); status {
+	case nats.DISCONNECTED, nats.RECONNECTING, nats.CLOSED:
+		return fmt.Errorf("%w: %v", ErrNotConnected, status)
+	}
+	return nil
+}
+
 // loginError marks a connection that is down although a server answers, since that server refuses the login.
 type loginError struct{ error }
 

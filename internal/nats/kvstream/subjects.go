@@ -22,7 +22,7 @@ func (st *Stream) OwnPrefix() string { return jsclient.SubjectPrefix + st.Bucket
 func (st *Stream) StreamKeys(c *jetstream.StreamConfig) (string, error) {
 	all := st.OwnPrefix() + ">"
 	var stored []string
-	if listensTo(c, all) {
+	if ListensTo(c, all) {
 		stored = append(stored, all)
 	}
 	setting := "Subjects"
@@ -112,7 +112,8 @@ func overlap(a, b string) bool {
 	return a == b
 }
 
-func listensTo(c *jetstream.StreamConfig, subject string) bool {
+// ListensTo reports whether a stream receives messages of a subject, which may have wildcards.
+func ListensTo(c *jetstream.StreamConfig, subject string) bool {
 	for _, s := range c.Subjects {
 		if overlap(s, subject) {
 			return true
@@ -142,7 +143,7 @@ func (st *Stream) CheckKeyStored(c *jetstream.StreamConfig, key string) error {
 			return st.Unsupported("write", "Mirror", "renames the keys of stream "+c.Mirror.Name,
 				"write to the bucket that it mirrors")
 		}
-	case len(c.Sources) > 0 && !listensTo(c, st.OwnPrefix()+key):
+	case len(c.Sources) > 0 && !ListensTo(c, st.OwnPrefix()+key):
 		return st.Unsupported("write", "Sources", "only copies other streams", "write to a bucket that it copies")
 	case t != nil && overlap(cmp.Or(t.Source, ">"), st.OwnPrefix()+key) && renamesKeys(*t):
 		return st.Unsupported("write", "SubjectTransform",

@@ -29,5 +29,21 @@ func Explains(err error) bool {
 	return err != nil && slices.ContainsFunc(symptoms, func(text string) bool { return strings.Contains(err.Error(), text) })
 }
 
+// Witness is embedded in a log that can tell why its connection is down. It adds no exported method to that log.
+type Witness struct{ whyDown func() error }
+
+// NewWitness returns a Witness that calls whyDown, which must not block, and returns nil unless the connection is down.
+func NewWitness(whyDown func() error) Witness { return Witness{whyDown} }
+
+func (w Witness) cause() error { return w.whyDown() }
+
+// Cause returns why the connection of a log is down. It returns nil if that is up, or if the log has no [Witness].
+func Cause(log any) error {
+	if w, ok := log.(interface{ cause() error }); ok {
+		return w.cause()
+	}
+	return nil
+}
+
 // Excuses reports whether err needs no warning yet. The work has been failing since the given time.
 func Excuses(err error, since time.Time) bool { return Explains(err) && time.Since(since) < Short }

@@ -5,12 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/fold/follower"
+	"github.com/typedfold/fold/internal/nats/outage"
 	"github.com/typedfold/fold/internal/fold/settle"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
@@ -218,7 +220,14 @@ func (f *Fold) waitError(err error) error {
 	if call := f.slowCall(); call != nil {
 		err = &slowHookError{table: call.hook.name, running: time.Since(call.began), err: err}
 	}
-	return fmt.Errorf("%w (%s)", err, f.Status().progress())
+
+	// A fold stays live for a while without its connection. The cause is not wrapped, so err matches what it did.
+	state := f.Status().progress()
+	isNamed := strings.Contains(err.Error()+state, outage.NotConnected)
+	if down := outage.Cause(f.source); down != nil && !isNamed {
+		return fmt.Errorf("%w (%v; %s)", err, down, state)
+	}
+	return fmt.Errorf("%w (%s)", err, state)
 }
 
 const (

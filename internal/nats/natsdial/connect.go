@@ -213,5 +213,6 @@ func (s *socket) filter() {
 	if nc := s.link.nc.Load(); nc != nil {
 		s.filtered = true
 		filterErrors(nc, s)
+		checkCertificateName(nc, new(nats.Server))
 	}
 }

@@ -129,18 +129,15 @@ var errNoFilter = errors.New("with nats.go " + nats.Version + ", a server's -ERR
 // nats.go has no hook above TLS and WebSocket, so this uses its private fields. If they have changed, it reports that.
 func filterErrors(nc *nats.Conn, s *socket) {
 	conn := reflect.ValueOf(nc)
-	reader := field(conn, "br")
-	source, buffer := pointer[io.Reader](field(reader, "r")), pointer[[]byte](field(reader, "buf"))
-	from, to := pointer[int](field(reader, "off")), pointer[int](field(reader, "n"))
-	written := pointer[net.Conn](field(field(conn, "bw"), "conn"))
-	if source == nil || buffer == nil || from == nil || to == nil || written == nil {
+	private, found := privateFieldsOf(conn)
+	if !found {
 		go report(nc, errNoFilter)
 		return
 	}
 	if !nc.Opts.AllowReconnect {
 		return
 	}
-	own := *written
+	own := *private.written
 	if secure, ok := own.(*tls.Conn); ok {
 		own = secure.NetConn()
 	}
@@ -148,14 +145,42 @@ func filterErrors(nc *nats.Conn, s *socket) {
 		return
 	}
 	// The parser exists only once the read loop runs, and lasts as long as the socket.
-	state := sync.OnceValue(func() *int { return pointer[int](field(field(conn, "ps"), "state")) })
-	filter := &errFilter{in: *source, link: s.link, between: func() bool { return state() != nil && *state() == nats.OP_START }}
-	if *from >= 0 { // these bytes arrived with the end of the handshake
-		filter.held = bytes.Clone((*buffer)[*from:*to])
-		*from = -1
+	state := sync.OnceValue(func() *int { return stateOf(private.parser) })
+	between := func() bool { return state() != nil && *state() == nats.OP_START }
+	filter := &errFilter{in: *private.source, link: s.link, between: between}
+	if *private.from >= 0 { // these bytes arrived with the end of the handshake
+		filter.held = bytes.Clone((*private.buffer)[*private.from:*private.to])
+		*private.from = -1
 	}
-	*source = filter
+	*private.source = filter
 }
+
+// privateFields are the private fields of a nats.Conn that the filter needs.
+type privateFields struct {
+	source   *io.Reader
+	buffer   *[]byte
+	from, to *int
+	written  *net.Conn
+	parser   reflect.Value // a pointer that is nil until the read loop runs
+}
+
+// privateFieldsOf returns the fields of a pointer to a nats.Conn, and whether it has all of them.
+func privateFieldsOf(conn reflect.Value) (_ privateFields, found bool) {
+	reader := field(conn, "br")
+	p := privateFields{
+		source:  pointer[io.Reader](field(reader, "r")),
+		buffer:  pointer[[]byte](field(reader, "buf")),
+		from:    pointer[int](field(reader, "off")),
+		to:      pointer[int](field(reader, "n")),
+		written: pointer[net.Conn](field(field(conn, "bw"), "conn")),
+		parser:  field(conn, "ps"),
+	}
+	hasReader := p.source != nil && p.buffer != nil && p.from != nil && p.to != nil
+	hasParser := p.parser.Kind() == reflect.Pointer && stateOf(reflect.New(p.parser.Type().Elem())) != nil
+	return p, hasReader && hasParser && p.written != nil
+}
+
+func stateOf(parser reflect.Value) *int { return pointer[int](field(parser, "state")) }
 
 // field returns a field of the struct that v points to, or the zero Value.
 func field(v reflect.Value, name string) reflect.Value {

@@ -1,6 +1,7 @@
 package natsdial
 
 import (
+	"errors"
 	"net"
 	"reflect"
 	"strings"
@@ -48,12 +49,24 @@ func withoutHandlers(from *nats.Options) (o nats.Options) {
 
 // certificateName returns the name that nats.go expects in the server's certificate, or "" for the host of its URL. For an IP
 // address that the cluster has announced, that is the host name of the server that announced it. The name is in a private field.
-// If that has changed, the certificate must be valid for the address.
+// If that has changed, the certificate must be valid for the address, and checkCertificateName reports that.
 func certificateName(server nats.Server) string {
-	if name := pointer[string](field(reflect.ValueOf(&server), "tlsName")); name != nil {
+	if name := tlsNameOf(&server); name != nil {
 		return *name
 	}
 	return ""
+}
+
+func tlsNameOf(server any) *string { return pointer[string](field(reflect.ValueOf(server), "tlsName")) }
+
+var errNoCertificateName = errors.New("with nats.go " + nats.Version + ", a second connection over TLS may fail " +
+	"to verify a server that the cluster has announced; use the version in fold's go.mod")
+
+// checkCertificateName warns nc's error handler unless server, a *nats.Server, has the field of certificateName.
+func checkCertificateName(nc *nats.Conn, server any) {
+	if tlsNameOf(server) == nil {
+		go report(nc, errNoCertificateName)
+	}
 }
 
 // fixedAddress dials one address, whichever it is asked for.

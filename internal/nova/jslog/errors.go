@@ -28,6 +28,7 @@ const (
 	codeNoPeers          jetstream.ErrorCode = 10005
 	codeNoLeader         jetstream.ErrorCode = 10008
 	codeNotLeader        jetstream.ErrorCode = 10009
+	codeNoResources      jetstream.ErrorCode = 10023
 	codeMaxConsumers     jetstream.ErrorCode = 10026
 	codeMaxStreams       jetstream.ErrorCode = 10027
 	codeMemoryFull       jetstream.ErrorCode = 10028
@@ -55,7 +56,14 @@ const remedyFull = "trim or remove streams, or give JetStream more storage"
 // sends only its text.
 func IsFull(err error) bool { return err != nil && strings.Contains(err.Error(), remedyFull) }
 
+// errServerFull is the meaning of codeNoResources in the reply to a publish. In the reply to a request, that code means
+// that a cluster can't place a stream or a consumer.
+var errServerFull = errors.New("the storage of the NATS server is full")
+
 func remedyOf(err error) string {
+	if errors.Is(err, errServerFull) {
+		return remedyFull
+	}
 	if denied, ok := errors.AsType[*natsperm.Error](err); ok {
 		return denied.Hint()
 	}

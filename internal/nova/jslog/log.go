@@ -193,7 +193,7 @@ func (l *Log) publish(ctx context.Context, messages ...*nats.Msg) (seq uint64, e
 		}
 		reply, err := l.nc.RequestMsgWithContext(ctx, messages[len(messages)-1])
 		if err == nil {
-			seq, err = parseAck(reply)
+			seq, err = l.sequenceOf(reply)
 		}
 		return err
 	}, subjects...)

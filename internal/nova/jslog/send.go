@@ -83,7 +83,7 @@ func (l *Log) Sender(node string, replies func(Reply)) (*Sender, error) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.replied = max(s.replied, id)
-		replies(replyOf(id, m))
+		replies(l.replyOf(id, m))
 	})
 	if err != nil {
 		s.unwatch()
@@ -151,8 +151,8 @@ func (s *Sender) message(id uint64, m Message) *nats.Msg {
 	return msg
 }
 
-func replyOf(id uint64, m *nats.Msg) Reply {
-	seq, err := parseAck(m)
+func (l *Log) replyOf(id uint64, m *nats.Msg) Reply {
+	seq, err := l.sequenceOf(m)
 	switch {
 	case err == nil:
 		return Reply{ID: id, Kind: protocol.FrameStored, Seq: seq}
@@ -160,6 +160,16 @@ func replyOf(id uint64, m *nats.Msg) Reply {
 		return Reply{ID: id, Kind: protocol.FrameRefused, Err: translate(err)}
 	}
 	return Reply{ID: id, Kind: protocol.FrameUnknown, Err: err}
+}
+
+// sequenceOf is parseAck, but also returns ErrRefused if the server of the only replica is full. A full leader of
+// several replicas steps down instead, and the next one may have room.
+func (l *Log) sequenceOf(m *nats.Msg) (uint64, error) {
+	seq, err := parseAck(m)
+	if err != nil && codeOf(err) == codeNoResources && !l.Replicated() {
+		return 0, fmt.Errorf("%w: %w: %w", errServerFull, ErrRefused, err)
+	}
+	return seq, err
 }
 
 // parseAck returns the sequence of a stored message. It returns ErrRefused only if the server that replied stored

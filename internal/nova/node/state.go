@@ -11,8 +11,8 @@ import (
 
 // ReadState returns the stream's state at some moment after the call began.
 //
-// The leader confirms the state with a write, which a full account refuses. A stream with one replica can do without
-// that write, since its only server has no stale copy.
+// The leader confirms the state with a write, which a full account or server refuses. A stream with one replica can do
+// without that write, since its only server has no stale copy.
 func (s *Stream) ReadState(ctx context.Context) (sequencer.State, error) {
 	state, refused := s.confirmState(ctx)
 	if !jslog.IsFull(refused) {

@@ -172,12 +172,12 @@ func hintValueSize(owed string) string {
 	if strings.Contains(owed, kv.AuditListing.String()) || !strings.Contains(owed, kv.AuditMarkers.String()) {
 		return ""
 	}
-	return "if the bucket discards old values, set its maximum value size as low as your rows allow, " +
-		"so that a busy key does not cause this again; "
+	return "if the bucket discards old values, keep one key that is rarely written, or set its maximum value size " +
+		"as low as your rows allow, so that a busy key does not cause this again; "
 }
 
 func hintConfirm(dir string) string {
-	return "if all nodes have it, declare one node's rows correct: fold confirm " + dir
+	return "if all nodes have it, end it by declaring one node's rows correct: fold confirm " + dir
 }
 
 func (s *inspection) massChangeHint(c *MassChange) string {

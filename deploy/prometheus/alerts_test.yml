@@ -326,7 +326,7 @@ tests:
             exp_annotations:
               summary: Fold edge has had a pending audit for an hour, on 1 of its nodes
               nodes: a
-              description: It may have missed a delete. If the bucket evicts and all nodes are affected, run fold confirm on one of them.
+              description: It may have missed a delete. If the bucket evicts and all nodes are affected, fold confirm ends the alert. Run it on one node, or without artifacts on each. If busy keys cause the alert under a size limit, one key that is rarely written prevents it.
               runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldauditpending
 
   # One alert for three nodes. d and e restart one after the other, which is no outage.

@@ -5,6 +5,9 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 func TestRestoredStreamHasNoKnownAge(t *testing.T) {
@@ -50,6 +53,30 @@ func TestLifeOfAMessage(t *testing.T) {
 		}}
 		if got := st.Retention(info).Floor.Life; got != c.want {
 			t.Errorf("%s: got %v, want %v", name, got, c.want)
+		}
+	}
+}
+
+func TestOnlyTheOwnBoundFollowsALowPayloadLimit(t *testing.T) {
+	const payload = 64 << 10
+	nc := testkit.Value(natstest.New(t, natstest.Options{MaxPayload: payload}).Connect())
+	defer nc.Close()
+	st := &Stream{}
+	st.API.Conn = nc
+
+	for name, c := range map[string]struct {
+		config       jetstream.StreamConfig
+		largest, own uint64
+	}{
+		"no maximum value size": {jetstream.StreamConfig{MaxBytes: 1 << 30}, 1 << 20, payload},
+		"a maximum value size":  {jetstream.StreamConfig{MaxBytes: 1 << 30, MaxMsgSize: 100}, 100, 0},
+	} {
+		log := st.LogInfo(&jetstream.StreamInfo{Config: c.config})
+		if c.own != 0 {
+			c.own += messageOverhead
+		}
+		if largest := c.largest + messageOverhead; log.Largest != largest || log.LargestOwn != c.own {
+			t.Errorf("%s: got the bounds %d and %d, want %d and %d", name, log.Largest, log.LargestOwn, largest, c.own)
 		}
 	}
 }

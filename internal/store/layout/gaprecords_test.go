@@ -33,3 +33,8 @@ func TestFormatOfPurgeSeen(t *testing.T) {
 		}
 	}
 }
+
+func TestFormatOfAConfirmedGap(t *testing.T) {
+	testkit.Released(t, "a store's directory", layout.ConfirmedGapFile, "confirmed-gap")
+	testkit.Released(t, "the file confirmed-gap", layout.ConfirmedGap(1700000001, 7), "1700000001 7\n")
+}

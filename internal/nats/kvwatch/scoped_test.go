@@ -177,3 +177,22 @@ func TestServersLocateAScopedWatermarkInACluster(t *testing.T) {
 		}
 	})
 }
+
+// An account whose export covers only the consumers of its own keys gets no responders for any other.
+func TestRewindIsFoundIfNobodyAnswersForTheConsumer(t *testing.T) {
+	natstest.Virtual(t, func(t *testing.T) {
+		s := natstest.New(t)
+		const request = "$JS.API.CONSUMER.CREATE.KV_b.*.$KV.b._fold.none"
+		testkit.Must(t, natstest.Raw(s).GlobalAccount().AddMapping(request, "nobody"))
+		l := newTenantLog(t, testkit.Value(s.Connect()), jetstream.StreamConfig{})
+		l.put("globex.b", 1)
+		l.put("acme.b", 1)
+
+		for cursor, want := range map[uint64]error{5: nil, 6: kv.ErrLogRewound} {
+			searches, err := l.open(l.resume(cursor, 4))
+			if !errors.Is(err, want) || !slices.Equal(searches, []uint64{2}) {
+				t.Errorf("cursor %d: got %v and searches from %v, want %v and one from 2", cursor, err, searches, want)
+			}
+		}
+	})
+}

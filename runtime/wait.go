@@ -12,8 +12,8 @@ import (
 
 	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/fold/follower"
-	"github.com/typedfold/fold/internal/nats/outage"
 	"github.com/typedfold/fold/internal/fold/settle"
+	"github.com/typedfold/fold/internal/nats/outage"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"

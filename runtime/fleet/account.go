@@ -93,6 +93,7 @@ func (r *responder) addAccount(a *answer) {
 		Drops:        facts.Mirror && mayHaveEvicted,
 		Rejected:     s.RejectedKeys,
 		Fenced:       watch.Fenced,
+		WasKilled:    r.wasKilled.Load(),
 		Contact:      r.cuts.timeline(watch).Contact(time.Now()),
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/fold/settle"
+	"github.com/typedfold/fold/internal/fold/shares"
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/internal/testkit"
 	runtime "github.com/typedfold/fold/runtime"
@@ -138,4 +139,19 @@ func TestFormatOfSums(t *testing.T) {
 	visit(storeKey("n"), keySum("n", 9, []byte("two")))
 	testkit.Released(t, "the sums of ranges", testkit.Value(json.Marshal(a.Sums)),
 		"[17749560708634509880,17860738794462553337]")
+}
+
+func TestFormatOfAnAccount(t *testing.T) {
+	releasedJSON(t, "a question about a share", question{Kind: askUnwritten, Checked: "a."},
+		`{"kind":"unwritten","checked":"a."}`)
+	releasedJSON(t, "the announcement of a permit", question{Kind: askLook}, `{"kind":"look"}`)
+
+	account := shares.Account{
+		InMemory: true, Loading: true, LastRevision: 1, LastWritten: 2, MayLack: true, Drops: true, Rejected: 3,
+		Fenced: true, WasKilled: true, Contact: &shares.Contact{Ago: 4, Interrupted: true},
+	}
+	releasedJSON(t, "an answer with an account", answer{Instance: "I", Account: &account},
+		`{"instance":"I","node":{"name":"","applied":"0"},"account":{"in_memory":true,"loading":true,"last_revision":1,`+
+			`"last_written":2,"may_lack":true,"drops":true,"rejected":3,"fenced":true,"was_killed":true,`+
+			`"contact":{"ago":4,"interrupted":true}}}`)
 }

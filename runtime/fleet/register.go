@@ -105,6 +105,7 @@ func (n *node) claim(ctx context.Context, retries int) error {
 		if taken, err = n.origin.ping(ctx, holder.Instance); err != nil {
 			return err
 		}
+		n.wasKilled.Store(!taken)
 	}
 	protected := holder.Instance != n.self.Instance && holder.protectedFor(n.home.Load().Seen) > 0
 	n.rival = taken

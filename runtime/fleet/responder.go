@@ -82,7 +82,9 @@ type responder struct {
 	overlaps     atomic.Bool
 	rows         rowCount
 	cuts         lastCut
-	wg           sync.WaitGroup
+	// wasKilled is true if the node has found the entry of a dead process under its name.
+	wasKilled atomic.Bool
+	wg        sync.WaitGroup
 }
 
 func newResponder(f *runtime.Fold, self entry) *responder {

@@ -62,6 +62,8 @@ type Account struct {
 	Rejected uint64 `json:"rejected,omitempty"`
 	// Fenced is true if the lost bucket had a fence.
 	Fenced bool `json:"fenced,omitempty"`
+	// WasKilled is true if the node's last process has ended without leaving the roster.
+	WasKilled bool `json:"was_killed,omitempty"`
 	// Contact is nil unless this process had caught up with the lost bucket when its last watch ended.
 	Contact *Contact `json:"contact,omitempty"`
 }

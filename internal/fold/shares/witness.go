@@ -1,6 +1,7 @@
 package shares
 
 import (
+	"math"
 	"slices"
 	"time"
 
@@ -57,21 +58,33 @@ func (t Timeline) Contact(now time.Time) *Contact {
 
 // Witnesses returns the nodes that were following the bucket when it was lost.
 func (s Survey) Witnesses() []Node {
-	candidates := s.Where(func(n Node) bool { return n.State == Waits && !n.Loading && n.Contact != nil })
-	if len(candidates) == 0 {
-		return nil
-	}
-	latest := candidates[0].Contact.Ago
-	for _, n := range candidates {
-		latest = min(latest, n.Contact.Ago)
+	latest := time.Duration(math.MaxInt64)
+	for _, n := range s.Nodes {
+		if n.Contact != nil {
+			latest = min(latest, n.Contact.Ago)
+		}
 	}
 
-	return slices.DeleteFunc(candidates, func(n Node) bool {
+	return s.Where(func(n Node) bool {
+		switch {
+		case n.State != Waits, n.Loading:
+			return false
+		case n.Contact == nil:
+			return s.wasKilledAtLoss(n)
+		}
+
 		// If NATS has lost the roster too, its own failure explains the interruption.
 		wasCutOff := n.Contact.Interrupted && s.RosterAge > n.Contact.Ago
 		othersWentOn := n.Contact.Ago-latest > noticeTime
-		return wasCutOff || othersWentOn
+		return !wasCutOff && !othersWentOn
 	})
+}
+
+// wasKilledAtLoss reports whether a node was killed, and had applied a write just before the bucket was re-created.
+// That is not enough for a node that was shut down, since a rollout stops the next one within seconds.
+func (s Survey) wasKilledAtLoss(n Node) bool {
+	before := s.Log.Created.Sub(time.Unix(0, n.LastWritten))
+	return n.WasKilled && before > 0 && before <= silenceTime
 }
 
 // KeptRoster reports whether the roster is known to be older than the loss, so that it has all running nodes.

@@ -66,6 +66,25 @@ func TestWitnesses(t *testing.T) {
 	wantNames(t, "with a new roster", s.Witnesses(), "connected", "interrupted")
 }
 
+func TestANodeThatWasKilledAtTheLossIsAWitness(t *testing.T) {
+	created := time.Unix(1000, 0)
+	wrote := func(before time.Duration, wasKilled bool) func(*Node) {
+		return func(n *Node) {
+			n.LastWritten = created.Add(-before).UnixNano()
+			n.WasKilled = wasKilled
+		}
+	}
+	s := surveyOf(
+		waiting("at the loss", "", 9, wrote(3*time.Second, true)),
+		waiting("earlier", "", 5, wrote(time.Minute, true)),
+		waiting("shut down", "", 9, wrote(3*time.Second, false)),
+		waiting("of a restored bucket", "", 9, wrote(-time.Hour, true)),
+	)
+
+	s.Log.Created = created
+	wantNames(t, "witnesses", s.Witnesses(), "at the loss")
+}
+
 func TestAGapNeedsAReceiptForEachRevision(t *testing.T) {
 	const after = settle.PageRevisions - 2
 	own := waiting("own", "", after)

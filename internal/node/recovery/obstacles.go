@@ -176,8 +176,8 @@ func notFollowing(d shares.Division, lastWritten int64) Obstacle {
 	if slices.ContainsFunc(d.Nodes, func(n shares.Node) bool { return n.Older }) {
 		why += ", as far as nodes of earlier releases tell"
 	}
-	const hint = "check that the store is of this environment, and start every node that still has a store; " +
-		"once all of them run, add --force"
+	const hint = "check that the store is of this environment, start every node that still has a store, " + again +
+		"; if all of them run already, add --force"
 	return forcible("not_following", hint, "%s, so a node that is shut down may have later changes; "+
 		"this store's last write was at %s, and the nodes by revision are %s", why, stamp(lastWritten), nameList(ranking))
 }

@@ -104,17 +104,17 @@ func (r *run) keepFollowers(s shares.Survey) {
 // mayChange reports whether another survey may show more.
 func (r *run) mayChange(s shares.Survey, waited time.Duration, isLost bool) bool {
 	isOwn := func(n shares.Node) bool { return n.Name == r.Status.Fleet.Name && n.State != shares.Missing }
-	if !slices.ContainsFunc(s.Nodes, isOwn) && waited < answerTime {
-		return true
-	}
-	if !isLost { // the run only waits for the nodes
+	isFilling := s.Young && !s.KeptRoster() && r.rosterMayBeNew(s)
+	switch {
+	case !slices.ContainsFunc(s.Nodes, isOwn):
+		return isFilling || waited < answerTime
+	case !isLost: // the run only waits for the nodes
 		return false
 	}
 
 	risks := shares.Divide(s, shares.Progress{}).Risks()
 	mayNotice := func(n shares.Node) bool { return n.State == shares.Undecided && !n.AtSite }
 	isSilent := len(risks.Missing) > 0 && waited < answerTime
-	isFilling := s.Young && !s.KeptRoster() && r.rosterMayBeNew(s)
 	return isFilling || isSilent || slices.ContainsFunc(risks.Undecided, mayNotice)
 }
 

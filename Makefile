@@ -225,7 +225,8 @@ random-deep: testtools ## Run many more random schedules, kills, nodes, owned ro
 	$(GO) test -timeout $(TIMEOUT) -run '^TestKilledAtAnyMoment$$' ./runtime/artifact/rounds -fold.kills 400
 	$(GO) test -timeout $(TIMEOUT) -run '^TestManyNodesCauseOneExportAndTakeTurns$$' ./internal/proof/healing -fold.nodes 1000
 	$(GO) test -timeout $(TIMEOUT) -run '^TestKilledOwner$$' ./internal/proof/owners -fold.rows 10000
-	INCIDENTS=$(or $(INCIDENTS),20) $(GO) test -timeout 2h -run '^TestIncidents$$' ./internal/proof/drill
+	INCIDENTS=$(or $(INCIDENTS),20) $(GO) test -timeout 2h -run '^TestIncidents$$' -parallel 12 ./internal/proof/drill
+	INCIDENTS=$(or $(INCIDENTS),200) $(GO) test -timeout 2h -run '^TestIncidentsWithRecover$$' -parallel 24 ./internal/proof/drill
 
 .PHONY: crash
 crash: ## Cut the power, kill processes and damage files under the stores and artifacts, far more than the tests do

@@ -3,11 +3,10 @@
 package drill
 
 import (
-	"bytes"
 	"encoding/json"
 	"fmt"
 	"net/url"
-	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -18,74 +17,68 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold"
-	routesv1 "github.com/typedfold/fold/examples/routes/gen/routes/v1"
 	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
+	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
-	"github.com/typedfold/fold/runtime/natskv"
-	"github.com/typedfold/fold/runtime/store"
 )
 
-// This file has the fleet of an incident, and what happens to it. incident_test.go has the operator and the checks.
+// This file has the servers and the nodes of an incident.
 
-type incidentKind string
-
-const (
-	recreated incidentKind = "re-created"
-	restored  incidentKind = "restored"
-	evicted   incidentKind = "evicted"
-)
-
-// incident is a hub, perhaps a site, their nodes, and the record of all changes.
+// incident is a hub, perhaps a site, their nodes, and the model of all changes.
 type incident struct {
 	*site
+	model
 	kind    incidentKind
+	limit   bucketLimit
 	hub     *region
 	regions []*region
 	members []*member
 
-	// history has the acknowledged changes of each key. They are numbered from 1 to changes.
-	history map[string][]change
-	changes int
-	// lostAt is the number of changes before the incident.
-	lostAt int
 	backup *streamBackup
-	// refusals has the output of each command that has failed.
+	// stopWriter stops the busy writer, if it runs.
+	stopWriter func()
+	// refusals has the output of each of the manual's commands that has failed.
 	refusals []string
-}
-
-// change is a write, or a delete if the origin is "".
-type change struct {
-	number int
-	origin string
 }
 
 // region is a server with the bucket or its mirror.
 type region struct {
-	srv   *natstest.Server
-	js    jetstream.JetStream
-	shell *node
-	// permitter is the node on which the operator has written the region's permit, or nil.
-	permitter *member
+	srv      *natstest.Server
+	storeDir string
+	js       jetstream.JetStream
+	shell    *node
+	// hasPermit is true if the operator has written the region's permit since the incident.
+	hasPermit bool
 }
 
 // member is a node of the fleet.
 type member struct {
+	memberModel
 	name, dir string
 	region    *region
 	// scope is a prefix, which is "" for the whole bucket.
 	scope string
-	// had is the number of changes that the node had applied before the incident.
-	had int
-	db  *fold.DB[routesv1fold.EdgeTables] // nil while it is down
+
+	db     *fold.DB[routesv1fold.EdgeTables] // nil while it is down
+	nc     *nats.Conn
+	dialer *natstest.Dialer
+	isCut  bool
 }
 
 func (m *member) covers(key string) bool { return strings.HasPrefix(key, m.scope) }
 
 func newIncident(t *testing.T, kind incidentKind) *incident {
+	return newLimitedIncident(t, kind, noLimit)
+}
+
+func newLimitedIncident(t *testing.T, kind incidentKind, limit bucketLimit) *incident {
 	testkit.Must(t, installFold())
-	in := &incident{site: &site{T: t, shared: t.TempDir()}, kind: kind, history: map[string][]change{}}
+	in := &incident{site: &site{T: t, shared: t.TempDir()}, kind: kind, limit: limit, stopWriter: func() {}}
+	in.history = map[string][]change{}
+	in.certain = map[string]change{}
+
 	in.hub = in.addRegion("hub", func(o *server.Options) {
 		o.LeafNode.Host = "127.0.0.1"
 		o.LeafNode.Port = -1
@@ -96,14 +89,15 @@ func newIncident(t *testing.T, kind incidentKind) *incident {
 }
 
 func (in *incident) addRegion(name string, tune func(*server.Options)) *region {
-	srv := natstest.New(in.T, natstest.Options{Domain: name, Tune: func(o *server.Options) {
+	dir := in.TempDir()
+	srv := natstest.New(in.T, natstest.Options{StoreDir: dir, Domain: name, Tune: func(o *server.Options) {
 		o.ServerName = name
 		tune(o)
 	}})
-	nc := testkit.Value(srv.Connect())
+	nc := testkit.Value(srv.Connect(nats.MaxReconnects(-1), nats.ReconnectWait(100*time.Millisecond)))
 	in.Cleanup(nc.Close)
 
-	r := &region{srv: srv, js: testkit.Value(jetstream.New(nc)), shell: in.host(srv)}
+	r := &region{srv: srv, storeDir: dir, js: testkit.Value(jetstream.New(nc)), shell: in.host(srv)}
 	in.regions = append(in.regions, r)
 	return r
 }
@@ -124,19 +118,10 @@ func (in *incident) addSite() *region {
 	return r
 }
 
-// evictingBytes holds all changes of an incident, so that only the flood evicts any.
-const evictingBytes = 32 << 10
-
-func (in *incident) create() {
-	var config natskv.BucketConfig
-	if in.kind == evicted {
-		config = natskv.BucketConfig{MaxBytes: evictingBytes, DiscardOld: true}
-	}
-	in.bucket = testkit.Value(natskv.Open(in.ctx(), in.js, "edge", config))
-}
-
 func (in *incident) add(name string, r *region, scope string) *member {
 	m := &member{name: name, dir: in.TempDir(), region: r, scope: scope}
+	m.has = map[string]change{}
+	m.lost = map[string]change{}
 	in.members = append(in.members, m)
 	in.Cleanup(func() { in.stop(m) })
 	return m
@@ -157,23 +142,24 @@ func (in *incident) start(members ...*member) {
 		if m.scope != "" {
 			opts = append(opts, fold.Scope(m.scope))
 		}
-		if in.kind == evicted {
+		if in.evicts() {
 			opts = append(opts, fold.Artifacts(), fold.KeptRowsExist())
 		}
 
+		in.Logf("%s starts", m.name)
 		ctx := in.ctx()
-		nc := testkit.Value(fold.Connect(ctx, m.region.srv.URL(), nats.ErrorHandler(ignoreError)))
+		m.dialer = new(natstest.Dialer)
+		m.isCut = false
+		m.nc = testkit.Value(fold.Connect(ctx, m.region.srv.URL(),
+			nats.ErrorHandler(ignoreError), nats.SetCustomDialer(m.dialer)))
 		starts.Go(func() {
 			var err error
-			if m.db, err = fold.Open(ctx, nc, m.dir, routesv1fold.Edge, opts...); err != nil {
+			if m.db, err = fold.Open(ctx, m.nc, m.dir, routesv1fold.Edge, opts...); err != nil {
 				in.Errorf("start %s: %v", m.name, err)
-				nc.Close()
+				m.nc.Close()
 				return
 			}
-			in.Cleanup(func() {
-				in.stop(m)
-				nc.Close()
-			})
+			in.Cleanup(func() { in.stop(m) }) // before the node's log is printed
 		})
 	}
 
@@ -185,155 +171,130 @@ func (in *incident) start(members ...*member) {
 
 func ignoreError(*nats.Conn, *nats.Subscription, error) {}
 
+// stop shuts a node down. One that is cut off can't leave the roster, so the fleet sees that as a crash.
 func (in *incident) stop(m *member) {
 	if db := m.db; db != nil {
 		m.db = nil
+		defer m.nc.Close()
 		testkit.Must(in, db.Close())
 	}
 }
 
-func (in *incident) running() (all []*member) {
-	for _, m := range in.members {
-		if m.db != nil {
-			all = append(all, m)
-		}
-	}
-	return all
+// cut takes NATS away from a node, which goes on running.
+func (in *incident) cut(m *member) {
+	m.dialer.Isolate()
+	m.isCut = true
 }
 
-// catchUp waits until the running nodes have applied all changes.
+// reconnect ends all cuts.
+func (in *incident) reconnect() {
+	cut := where(in.running(), func(m *member) bool { return m.isCut })
+	for _, m := range cut {
+		m.dialer.Refuse(false)
+	}
+	for _, m := range cut {
+		in.await(m.name+" has reconnected", 0, m.nc.IsConnected)
+		m.isCut = false
+	}
+}
+
+func where(members []*member, matches func(*member) bool) []*member {
+	return slices.DeleteFunc(slices.Clone(members), func(m *member) bool { return !matches(m) })
+}
+
+func (in *incident) running() []*member {
+	return where(in.members, func(m *member) bool { return m.db != nil })
+}
+
+func (in *incident) down() []*member {
+	return where(in.members, func(m *member) bool { return m.db == nil })
+}
+
+func (in *incident) connected() []*member {
+	return where(in.running(), func(m *member) bool { return !m.isCut })
+}
+
+// catchUp waits until the connected nodes have applied all changes, which also settles their revisions.
 func (in *incident) catchUp() {
 	in.Helper()
 	head := in.head()
-	for _, m := range in.running() {
+	for _, m := range in.connected() {
 		testkit.Must(in, m.db.WaitApplied(in.ctx(), kv.Revision(head)))
-		if in.lostAt == 0 {
-			m.had = in.changes
+		if !in.isLost {
+			in.noteApplied(m)
 		}
 	}
 }
 
-var originPattern = regexp.MustCompile(`origin-\d+:80`)
-
-func (in *incident) write(tenant, domain string) {
-	origin := fmt.Sprintf("origin-%d:80", in.changes+1)
-	route := &routesv1.Route{Tenant: tenant, Domain: domain, Origin: origin}
-	testkit.Value(routesv1fold.NewRouteWriter(in.bucket).Put(in.ctx(), route))
-	in.acknowledge(tenant, domain, origin)
+// awaitApplied is catchUp for a fleet in which nobody waits for a revision. A node's settled revision then stays far
+// behind its cursor, as long as it is busy.
+func (in *incident) awaitApplied() {
+	in.Helper()
+	for _, m := range in.connected() {
+		in.awaitRows(m)
+		in.noteApplied(m)
+	}
 }
 
-func (in *incident) delete(tenant, domain string) {
-	key := routesv1fold.RouteKey{Tenant: tenant, Domain: domain}
-	testkit.Must(in, routesv1fold.NewRouteWriter(in.bucket).Delete(in.ctx(), key))
-	in.acknowledge(tenant, domain, "")
+// isWell reports whether a node has caught up, has no doubt about its rows, and has counted what it has lost.
+func isWell(s runtime.Status) bool { return hasCaughtUp(s) && (s.Owed == "" || s.RoutineAudit) }
+
+// hasCaughtUp is isWell for a node that may have a pending audit.
+func hasCaughtUp(s runtime.Status) bool {
+	isCounting := s.SafetyCopy != nil && s.SafetyCopy.Pending
+	return s.Ready() == nil && !s.Resumable && s.Applied >= s.Head && s.Unconfirmed == 0 && !isCounting
 }
 
-func (in *incident) acknowledge(tenant, domain, origin string) {
-	in.changes++
-	key := routesv1fold.RouteKey{Tenant: tenant, Domain: domain}.String()
-	in.history[key] = append(in.history[key], change{in.changes, origin})
-	in.Logf("change %d: %s = %q", in.changes, key, origin)
+// hasRecovered reports whether a node is done with the incident. One that loads a new bucket beside a busy writer may
+// keep a pending audit, as any new node does.
+func (in *incident) hasRecovered(s runtime.Status) bool {
+	return isWell(s) || in.kind != evicted && hasCaughtUp(s)
 }
 
-// origins returns the origin of each row of a store.
-func (in *incident) origins(g store.Getter) map[string]string {
-	all := map[string]string{}
-	testkit.Must(in, store.EachRow(in.ctx(), g, kv.AllKeys(), func(key string, r store.Record) (bool, error) {
-		all[strings.Clone(key)] = string(originPattern.Find(r.Value))
-		return true, nil
-	}))
-	return all
-}
+// awaitOutcome stops the busy writer, and waits until each running node has recovered, or waits for the operator.
+func (in *incident) awaitOutcome() {
+	in.Helper()
+	in.stopWriter()
 
-func (in *incident) served(m *member) map[string]string {
-	snap := testkit.Value(m.db.Snapshot())
-	defer func() { testkit.Must(in, snap.Close()) }()
-	return in.origins(snap.Raw())
-}
-
-// happen causes the incident.
-func (in *incident) happen() {
-	in.lostAt = in.changes
-	switch in.kind {
-	case recreated:
-		testkit.Must(in, in.js.DeleteKeyValue(in.ctx(), "edge"))
-		in.create()
-	case restored:
-		testkit.Must(in, in.js.DeleteKeyValue(in.ctx(), "edge"))
-		in.restoreBackup()
-	case evicted:
-		for _, m := range in.members {
-			in.stop(m)
+	// A node that has yet to notice the loss looks well too, but it lacks these writes.
+	for _, tenant := range tenants {
+		if len(in.history[keyOf(tenant, hotDomain)]) > 0 {
+			in.write(tenant, hotDomain)
 		}
-		in.flood()
+	}
+
+	for _, m := range in.running() {
+		in.awaitNode(m, "has recovered or says why not", func(s runtime.Status) bool {
+			if in.kind == evicted {
+				return isWell(s) && in.hasHotRows(m) || s.Unconfirmed > 0 && !in.hasWellPeer(m)
+			}
+			if !s.Resumable {
+				isCounting := s.SafetyCopy != nil && s.SafetyCopy.Pending
+				return s.Ready() == nil && !s.CatchingUp && !isCounting && in.hasHotRows(m)
+			}
+
+			ignoresPermit := slices.ContainsFunc(s.Side, func(f runtime.SideFailure) bool { return f.Part == "permit" })
+			return ignoresPermit || !m.region.hasPermit
+		})
 	}
 }
 
-// flood evicts all changes, and some writes that no node has seen.
-func (in *incident) flood() {
-	const size = 1 << 10
-	for i := range 2 * evictingBytes / size {
-		route := &routesv1.Route{Tenant: "flood", Domain: fmt.Sprint("d", i), Origin: strings.Repeat("x", size)}
-		testkit.Value(routesv1fold.NewRouteWriter(in.bucket).Put(in.ctx(), route))
-	}
-	for _, r := range in.regions {
-		in.awaitCopied(r)
-	}
-}
-
-// awaitCopied waits until a region's stream ends where the hub's does.
-func (in *incident) awaitCopied(r *region) {
-	head := in.head()
-	in.await("the mirror has caught up", 0, func() bool {
-		stream, err := r.js.Stream(in.Context(), "KV_edge")
-		return err == nil && stream.CachedInfo().State.LastSeq == head
+// hasWellPeer reports whether a node's doubt will end by the artifact of another.
+func (in *incident) hasWellPeer(m *member) bool {
+	return slices.ContainsFunc(in.running(), func(p *member) bool {
+		return p.region == m.region && p.covers(m.scope) && isWell(p.db.Status())
 	})
 }
 
-// streamBackup is what nats stream backup saves.
-type streamBackup struct {
-	Config json.RawMessage `json:"config"`
-	State  json.RawMessage `json:"state"`
-	data   bytes.Buffer
-}
-
-// ask sends a request to JetStream, and decodes the response.
-func (in *incident) ask(subject string, request []byte, response any) {
+// awaitNode waits for a status of a node, and prints the last one if it does not come.
+func (in *incident) awaitNode(m *member, what string, done func(runtime.Status) bool) {
 	in.Helper()
-	reply := testkit.Value(in.js.Conn().RequestWithContext(in.ctx(), subject, request))
-	if bytes.Contains(reply.Data, []byte(`"error"`)) {
-		in.Fatalf("%s: got %s, want no error", subject, reply.Data)
+	var last runtime.Status
+	err := testkit.Poll(testkit.Context(in), func() bool {
+		last = m.db.Status()
+		return done(last)
+	})
+	if err != nil {
+		in.Fatalf("got the status %s, want that %s %s", testkit.Value(json.Marshal(last)), m.name, what)
 	}
-	if response != nil {
-		testkit.Must(in, json.Unmarshal(reply.Data, response))
-	}
-}
-
-func (in *incident) backUp() {
-	chunks := testkit.Value(in.js.Conn().SubscribeSync(nats.NewInbox()))
-	defer func() { testkit.Must(in, chunks.Unsubscribe()) }()
-
-	in.backup = new(streamBackup)
-	request := fmt.Appendf(nil, `{"deliver_subject":%q,"no_consumers":true}`, chunks.Subject)
-	in.ask("$JS.API.STREAM.SNAPSHOT.KV_edge", request, in.backup)
-	for {
-		chunk := testkit.Value(chunks.NextMsgWithContext(in.ctx()))
-		if len(chunk.Data) == 0 {
-			return
-		}
-
-		in.backup.data.Write(chunk.Data)
-		if chunk.Reply != "" {
-			testkit.Must(in, chunk.Respond(nil))
-		}
-	}
-}
-
-func (in *incident) restoreBackup() {
-	var begun struct {
-		Subject string `json:"deliver_subject"`
-	}
-	in.ask("$JS.API.STREAM.RESTORE.KV_edge", testkit.Value(json.Marshal(in.backup)), &begun)
-	in.ask(begun.Subject, in.backup.data.Bytes(), nil)
-	in.ask(begun.Subject, nil, nil)
 }

@@ -80,11 +80,13 @@ func (s Survey) Witnesses() []Node {
 	})
 }
 
-// wasKilledAtLoss reports whether a node was killed, and had applied a write just before the bucket was re-created.
-// That is not enough for a node that was shut down, since a rollout stops the next one within seconds.
+// wasKilledAtLoss reports whether a node was killed, has applied the last write that any node knows of, and did so just
+// before the bucket was re-created. That is not enough for a node that was shut down, since a rollout stops the next
+// one within seconds.
 func (s Survey) wasKilledAtLoss(n Node) bool {
 	before := s.Log.Created.Sub(time.Unix(0, n.LastWritten))
-	return n.WasKilled && before > 0 && before <= silenceTime
+	isFurther := func(other Node) bool { return other.State == Waits && other.Applied > n.Applied }
+	return n.WasKilled && before > 0 && before <= silenceTime && !slices.ContainsFunc(s.Nodes, isFurther)
 }
 
 // KeptRoster reports whether the roster is known to be older than the loss, so that it has all running nodes.

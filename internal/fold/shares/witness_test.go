@@ -76,7 +76,8 @@ func TestANodeThatWasKilledAtTheLossIsAWitness(t *testing.T) {
 	}
 	s := surveyOf(
 		waiting("at the loss", "", 9, wrote(3*time.Second, true)),
-		waiting("earlier", "", 5, wrote(time.Minute, true)),
+		waiting("earlier", "", 9, wrote(time.Minute, true)),
+		waiting("overtaken", "", 8, wrote(4*time.Second, true)),
 		waiting("shut down", "", 9, wrote(3*time.Second, false)),
 		waiting("of a restored bucket", "", 9, wrote(-time.Hour, true)),
 	)

@@ -29,7 +29,8 @@ type table struct {
 type source struct {
 	store.Store
 	tables []table
-	// log is the creation time of the store's log. The store has applied all of it up to head.
+	// log is the creation time of the store's log. The store has applied all of it up to head, which has the
+	// settled revision. On a busy or scoped node, that can be minutes behind the cursor.
 	log  int64
 	head protocol.Moment
 	// doubt is the revision up to which values may have been evicted before the store read them.

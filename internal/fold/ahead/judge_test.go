@@ -11,6 +11,7 @@ func TestJudge(t *testing.T) {
 	staler := &layout.Received{Settled: 200, CompleteTo: 100, MissedTo: 150}
 	further := &layout.Received{Settled: 200, CompleteTo: 130, MissedTo: 150}
 	behind := &layout.Received{Settled: 90}
+	gapped := &layout.Received{Settled: 140, CompleteTo: 130, MissedTo: 150}
 	vague := &layout.Received{Settled: 200, MissedTo: 150}
 
 	for name, c := range map[string]struct {
@@ -25,8 +26,10 @@ func TestJudge(t *testing.T) {
 		"the store has a new row":               {further, staler, 110, 0, NotLater},
 		"the peer has deleted the row":          {staler, further, 50, 0, Later},
 		"the store has deleted the row":         {further, staler, 0, 50, NotLater},
+		"the peer has a row at the cursor":      {staler, further, 50, 200, Later},
 		"the peer has read past the store":      {staler, further, 50, 201, NotLater},
 		"the peer has not come to the row":      {staler, behind, 120, 0, NotLater},
+		"the peer has just settled the row":     {staler, gapped, 140, 0, Unsure},
 		"both may have missed the row":          {staler, further, 140, 0, Unsure},
 		"an older peer lacks the row":           {staler, nil, 50, 0, Unsure},
 		"an older peer has a new row":           {staler, nil, 0, 110, Later},

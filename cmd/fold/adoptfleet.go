@@ -40,6 +40,7 @@ func (p *program) adoptFleet(ctx context.Context, f *adoptFlags, path string, pr
 			a.askForHolds(ctx, x, info)
 		}
 		if f.dryRun {
+			a.warnOfMassRemoval(f)
 			return nil
 		}
 		p.warnOfOtherScopes(x.scope, f.force)

@@ -96,7 +96,7 @@ func (f fleetFrame) lines(terminal int) (lines []string, tones []health) {
 	add(healthy, "%s: %d not strictly ready, %d with problems, %d fine%s",
 		f.Bucket, count[unready], count[troubled], count[healthy],
 		strings.TrimSuffix(fmt.Sprint("; revision ", newest), "; revision 0"))
-	table := [][]string{{"NODES", "CAUSE", "ROWS", "LAG", "VERSION"}}
+	table := [][]string{{"NODES", "CAUSE", "ROWS", "APPLIED", "LAG", "VERSION"}}
 	for _, c := range causes {
 		table = append(table, groupCells(c, groups[c], newest, terminal > 0))
 	}
@@ -139,6 +139,15 @@ func (f fleetFrame) unmatchedCounts() (counts []string) {
 	return counts
 }
 
+// byApplied returns the name and the cursor of each node, the furthest first.
+func byApplied(nodes []fleet.Node) (cursors []string) {
+	furthestFirst := func(a, b fleet.Node) int { return cmp.Compare(b.Applied, a.Applied) }
+	for _, n := range slices.SortedStableFunc(slices.Values(nodes), furthestFirst) {
+		cursors = append(cursors, fmt.Sprintf("%s (%d)", n.Name, n.Applied))
+	}
+	return cursors
+}
+
 // note returns the lines with the details of a cause, or "".
 func (f fleetFrame) note(c cause, nodes []fleet.Node, width int) string {
 	if nodes[0].Unreachable {
@@ -151,6 +160,8 @@ func (f fleetFrame) note(c cause, nodes []fleet.Node, width int) string {
 			names = append(names, fmt.Sprintf("%s (%s)", cli.Cell(n.Name), elapsed(n.Heartbeat, f.Time)))
 		}
 		return "last heartbeat: " + fit(names, width-16)
+	case "FoldStopped":
+		return "applied: " + fit(byApplied(nodes), width-9)
 	case "FoldFlushFailing":
 		var keys []string
 		for _, n := range nodes {
@@ -176,8 +187,9 @@ func (f fleetFrame) note(c cause, nodes []fleet.Node, width int) string {
 // groupCells summarizes the nodes with one cause. It sorts them so that those with the fewest rows, or else the most lag, come first.
 func groupCells(c cause, nodes []fleet.Node, newest uint64, short bool) []string {
 	var counts []uint64
-	lag := uint64(0)
+	var lag, applied uint64
 	for _, n := range nodes {
+		applied = max(applied, n.Applied)
 		lag = max(lag, newest-min(n.Applied, newest))
 		if n.Rows != nil {
 			counts = append(counts, *n.Rows)
@@ -186,22 +198,26 @@ func groupCells(c cause, nodes []fleet.Node, newest uint64, short bool) []string
 	slices.SortStableFunc(nodes, func(a, b fleet.Node) int {
 		return cmp.Or(cmp.Compare(*cmp.Or(a.Rows, &newest), *cmp.Or(b.Rows, &newest)), cmp.Compare(a.Applied, b.Applied))
 	})
-	cells := []string{fmt.Sprintf("%5d", len(nodes)), cli.Cell(c.text), "-", "-", ""}
+	cells := []string{fmt.Sprintf("%5d", len(nodes)), cli.Cell(c.text), "-", "-", "-", ""}
 	if short {
 		cells[1] = ansi.Truncate(cells[1], 24, "…")
 	}
 	if len(counts) > 0 {
 		cells[2] = strings.Join(slices.Compact([]string{fmt.Sprint(slices.Min(counts)), fmt.Sprint(slices.Max(counts))}), "-")
 	}
-	if !nodes[0].Missing && !nodes[0].Unreachable && c.alert != "FoldStopped" {
-		cells[3] = fmt.Sprint(lag)
+	hasAnswered := !nodes[0].Missing && !nodes[0].Unreachable
+	if hasAnswered {
+		cells[3] = fmt.Sprint(applied)
+	}
+	if hasAnswered && c.alert != "FoldStopped" {
+		cells[4] = fmt.Sprint(lag)
 	}
 	versions := versionsOf(nodes, false)
-	cells[4] = cmp.Or(cli.Cell(versions[0]), "-")
+	cells[5] = cmp.Or(cli.Cell(versions[0]), "-")
 	if len(versions) > 1 {
-		cells[4] = "mixed"
-	} else if over := ansi.StringWidth(cells[4]) - 10; short && over > 0 {
-		cells[4] = ansi.TruncateLeft(cells[4], over+1, "…") // a pseudo-version ends with its commit
+		cells[5] = "mixed"
+	} else if over := ansi.StringWidth(cells[5]) - 10; short && over > 0 {
+		cells[5] = ansi.TruncateLeft(cells[5], over+1, "…") // a pseudo-version ends with its commit
 	}
 	return cells
 }

@@ -74,12 +74,12 @@ func takeRowsBack(in *incident) {
 
 	saved := "SAVED=" + regexp.MustCompile(`A in (\S+) and`).FindStringSubmatch(listed)[1]
 	shell.runbookWith(heading, 1, saved+" KEY=route.acme.added", 0)
-	shell.runbookWith(heading, 2, "KEY=route.acme.deleted", 0)
+	shell.runbookWith(heading, 3, "KEY=route.acme.deleted", 0)
 
 	// After a confirmation the node still has its newer value, so only the comparison of the nodes lists that key.
 	if in.kind == evicted {
 		in.catchUp()
-		in.contains(shell.runbookWith(heading, 3, "", 1), "route.acme.changed: revision 2 instead of 4, on staler\n",
+		in.contains(shell.runbookWith(heading, 4, "", 1), "route.acme.changed: revision 2 instead of 4, on staler\n",
 			"the newest value is only on further\n", "fold restore-bucket DIR KEY --match tokens --overwrite")
 		shell.runbookWith("Compare the nodes", 1, "KEY=route.acme.changed", 0)
 	} else {
@@ -87,7 +87,7 @@ func takeRowsBack(in *incident) {
 		shell.runbookWith(heading, 1, saved+" KEY=route.acme.changed", 0)
 	}
 	in.catchUp()
-	in.contains(shell.runbookWith(heading, 3, "", 0), "2 nodes agree")
+	in.contains(shell.runbookWith(heading, 4, "", 0), "2 nodes agree")
 
 	if origin := in.served(further)["route.acme.unwanted"]; origin != "" {
 		in.Errorf("got the origin %q for the row that the operator has not chosen, want no row", origin)
@@ -99,6 +99,40 @@ func takeRowsBack(in *incident) {
 
 	in.stop(further)
 	in.contains(shell.sh(`! fold status "$STORE"`), further.dir+"/safety-copy", "have had later changes")
+}
+
+// TestTakeAllChangesBack permits a restored bucket without writing a store back, and then undoes that with one command.
+func TestTakeAllChangesBack(t *testing.T) {
+	testkit.Long(t)
+	t.Parallel()
+	const heading = "Take rows back from a safety copy"
+	testkit.Must(t, install())
+
+	in := newIncident(t, restored)
+	only := in.add("only", in.hub, "")
+	for _, domain := range []string{"same", "changed", "deleted", "later"} {
+		in.write("acme", domain)
+	}
+	in.backUp()
+	in.start(only)
+	for _, domain := range []string{"changed", "added", "later"} {
+		in.write("acme", domain)
+	}
+	in.delete("acme", "deleted")
+	in.catchUp()
+
+	in.happen()
+	in.awaitStopped(in.hub)
+	in.run(only, "lost-bucket.md", "adopt-log --fleet")
+	in.await("the node has counted its loss", time.Minute, func() bool { return isWell(only.db.Status()) })
+	in.write("acme", "later")
+
+	shell := in.host(in.srv)
+	shell.env = append(shell.env, "STORE="+only.dir, "BACKUP="+in.shared)
+	saved := regexp.MustCompile(`A in (\S+) and`).FindStringSubmatch(shell.runbookWith(heading, 0, "", 1))[1]
+	in.contains(shell.runbookWith(heading, 2, "SAVED="+saved, 0), "Wrote 3 changes")
+	in.catchUp()
+	in.wantAllChanges(only)
 }
 
 // TestACorrectRecoveryRaisesNoWarning writes back the stores of two scopes while writers replace and delete the newest

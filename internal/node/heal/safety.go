@@ -74,7 +74,8 @@ func (p Permit) storesOf(log int64) (stores writtenStores) {
 // cover reports whether each key of a scope is in a store that has reached a revision.
 func (stores writtenStores) cover(scope kv.Scope, revision uint64) bool {
 	if scope.IsAll() {
-		return slices.ContainsFunc(stores, func(s scopedCursor) bool { return s.scope.IsAll() && s.revision >= revision })
+		hasAll := func(s scopedCursor) bool { return s.scope.IsAll() && s.revision >= revision }
+		return slices.ContainsFunc(stores, hasAll)
 	}
 
 	isLacked := func(prefix string) bool { return stores.lack(prefix, protocol.Moment{Revision: revision}) }

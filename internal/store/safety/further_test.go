@@ -100,8 +100,10 @@ func TestFurther(t *testing.T) {
 			permit: older, before: "a.x=2@30 a.y=1@50", after: "a.x=3@65 a.y=1@70 a.z=1@65",
 		},
 
-		"listed, and a row is lost":                    {permit: listed, before: "a.y=1@30 a.z=1@50", after: "a.z=1@70", want: true},
-		"listed, and further only than another tenant": {permit: listed, before: "b.x=1@30 b.y=1@50", after: "b.x=2@70"},
+		"listed, and a row is lost": {permit: listed, before: "a.y=1@30 a.z=1@50", after: "a.z=1@70", want: true},
+		"listed, and further only than another tenant": {
+			permit: listed, before: "b.x=1@30 b.y=1@50", after: "b.x=2@70",
+		},
 	} {
 		e := evidence{adoption: adoption{
 			Permit: c.permit, head: protocol.Moment{Revision: 50, UnixNano: 50},

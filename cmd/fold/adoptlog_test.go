@@ -17,8 +17,8 @@ func TestAdoptLogWarnsIfMostRowsWouldGo(t *testing.T) {
 
 	forms := [][]string{{"adopt-log", dir}, {"adopt-log", dir, "--fleet"}}
 	for _, form := range forms {
-		holdsAll(t, w.expect(t, 0, append(form, "--dry-run")...), warning, "lacks 3 of 4; to keep them")
-		holdsAll(t, w.expect(t, 2, form...), warning, "lacks 3 of 4; to keep them") // it stops at the question
+		holdsAll(t, w.expect(t, 0, append(form, "--dry-run")...), warning, "lacks 3 of 4\n")
+		holdsAll(t, w.expect(t, 2, form...), warning, "lacks 3 of 4\n") // it stops at the question
 		holdsAll(t, w.expect(t, 0, append(form, "--yes")...), warning, "going on because of --yes", "will adopt")
 	}
 

@@ -82,7 +82,10 @@ func (c *storeComparer) readStore() error {
 	if c.scope, err = kv.ParseScope(cmp.Or(string(facts.Scope), kv.AllKeys().String())); err != nil {
 		return err
 	}
-	if c.own.Own, err = receivedBy(s); err != nil {
+	if c.own.Own, err = receivedBy(s, layout.ReadReceived); err != nil {
+		return err
+	}
+	if c.own.Passed, err = receivedBy(s, layout.ReadPassed); err != nil {
 		return err
 	}
 	c.own.KnowsGap, err = layout.KnowsGap(s)

@@ -81,6 +81,29 @@ func TestCompareStoreGoesThroughAllDifferences(t *testing.T) {
 	wantPrinted(t, "after a delete", w.compareStore(further).Later, "[{staler [route.t.99]}]")
 }
 
+func TestCompareStoreSeesTheDeleteOfABusyNode(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, natskv.BucketConfig{})
+	w.fill(10)
+	further := w.node("further", nodeConfig{})
+	staler := w.node("staler", nodeConfig{})
+	w.evictAll(further, staler)
+	miss(t, staler, 8, 9)
+
+	// The further node has deleted row 5, and had settled only revision 2 when it stopped at 9.
+	miss(t, further, 9, 9)
+	plant(t, further, kv.Update{Key: routeKey(5), Op: kv.OpDelete})
+	further.gate.Lock()
+	testkit.Must(t, further.store.Apply(t.Context(), &store.Batch{Ops: []store.Op{
+		{Key: store.MetaKey("complete"), Value: []byte("2")},
+		{Key: store.MetaKey("passed"), Value: []byte("2 9")},
+	}}, further.store.Cursor()))
+	further.gate.Unlock()
+
+	wantPrinted(t, "the staler node", w.compareStore(staler).Later, "[{further [route.t.5 route.t.8]}]")
+	wantPrinted(t, "the further node", w.compareStore(further), "{[staler] [] [{staler [route.t.5]}] [] [] []}")
+}
+
 func TestCompareStoreIgnoresChangesThatTheBucketHas(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, natskv.BucketConfig{})

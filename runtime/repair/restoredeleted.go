@@ -15,6 +15,8 @@ import (
 //	revision 12   b = 1      the other node returns; it has missed revision 11, which is evicted, and exports a and b
 //
 // The artifact is ahead, so a restore would take both rows. But the fold has received revision 10, and has no row a.
+// The cursor counts, since the settled revision of a busy fold is far behind. If the fold has only skipped the value,
+// that was outdated already.
 //
 // An artifact without a pending audit has missed no delete. The fold takes all of its rows, since that also repairs a
 // loss of which the fold knows nothing.
@@ -26,7 +28,7 @@ func (x *restoreRun) readReceived(m Manifest, local store.Snapshot) (err error) 
 		return nil
 	}
 
-	if x.received, err = layout.ReadReceived(local); err != nil {
+	if x.received, err = layout.ReadPassed(local); err != nil {
 		return fmt.Errorf("read the fold: %w", err)
 	}
 	if !x.p.hasPeers() { // an earlier restore may have removed rows only because its exporter had missed them

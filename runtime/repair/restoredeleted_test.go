@@ -67,6 +67,19 @@ func TestRestoreBringsBackNoDeletedRow(t *testing.T) {
 	}
 }
 
+func TestRestoreBringsBackNoRowThatABusyFoldHasDeleted(t *testing.T) {
+	f := lackingThreeRows(t, 4, kv.PendingAudit{}, kv.PendingAudit{Why: kv.AuditListing, At: 6})
+	setMeta(t, f.store, "settled", []byte("2"))
+	ctx := testkit.Context(t)
+	got := recordingFolder{}
+
+	info := testkit.Value(f.sim.Info(ctx))
+	_, err := New(f.sim, f.store, got, f.scope, f.o).restore(ctx, Request{Cursor: f.store.Cursor()}, info, new(Report))
+	if want := (recordingFolder{"fifth": "put"}); err != nil || !maps.Equal(got, want) {
+		t.Errorf("got %v and %v, want %v", got, err, want)
+	}
+}
+
 func TestAuditBringsBackNoDeletedRow(t *testing.T) {
 	own := kv.PendingAudit{Why: kv.AuditListing, At: 4}
 	f := lackingThreeRows(t, 7, own, kv.PendingAudit{Why: kv.AuditMarkers, At: 7})

@@ -24,7 +24,9 @@ type Key struct {
 	// that it has missed begin, so that Own vouches for none of the earlier ones.
 	Own      layout.Received
 	KnowsGap bool
-	// Peer is what the peer has certainly received, or nil if it runs a release that does not tell.
+	// Passed is what the store has received or skipped, as from layout.ReadPassed.
+	Passed layout.Received
+	// Peer is the same for the peer, or nil if it runs a release that does not tell.
 	Peer *layout.Received
 }
 
@@ -50,7 +52,7 @@ func judgeOnlyOurs(k Key) Verdict {
 		return Unsure
 	case k.Peer.Has(k.Ours):
 		return Later
-	case k.Ours > k.Peer.Settled, k.Own.Has(k.Ours):
+	case k.Ours > k.Peer.Settled, k.Own.Has(k.Ours), k.Passed.Has(k.Ours):
 		return NotLater
 	}
 	return Unsure // the store has read the row between two gaps, so the peer may have too
@@ -60,6 +62,8 @@ func judgeOnlyTheirs(k Key) Verdict {
 	switch {
 	case k.Own.Has(k.Theirs):
 		return NotLater
+	case k.Passed.Has(k.Theirs):
+		return Unsure // the store has most likely deleted the row, and the peer's value is outdated in any case
 	case k.Peer == nil && !k.KnowsGap:
 		return Unsure // otherwise one delete would bar the node that has applied it, and only that one
 	}

@@ -45,3 +45,29 @@ func TestJudge(t *testing.T) {
 		}
 	}
 }
+
+func TestJudgeABusyStore(t *testing.T) {
+	// The store had stopped at 130, when it was settled only up to 20. The peer had stopped at 100.
+	busy := Key{
+		Cursor: 200, KnowsGap: true,
+		Own:    layout.Received{Settled: 200, CompleteTo: 20, MissedTo: 150},
+		Passed: layout.Received{Settled: 200, CompleteTo: 130, MissedTo: 150},
+		Peer:   &layout.Received{Settled: 200, CompleteTo: 100, MissedTo: 150},
+	}
+
+	for name, c := range map[string]struct {
+		ours, theirs uint64
+		want         Verdict
+	}{
+		"the store has a new row":       {110, 0, NotLater},
+		"the store has deleted the row": {0, 50, Unsure},
+		"the store has missed the row":  {0, 140, Later},
+	} {
+		k := busy
+		k.Ours = c.ours
+		k.Theirs = c.theirs
+		if got := Judge(k); got != c.want {
+			t.Errorf("%s: got the verdict %d, want %d", name, got, c.want)
+		}
+	}
+}

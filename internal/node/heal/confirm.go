@@ -78,7 +78,7 @@ func ClearDoubt(ctx context.Context, s store.Store) (err error) {
 		batch.Ops = append(batch.Ops, store.Op{Key: store.MetaKey(name), Delete: true})
 	}
 
-	received, err := layout.ReadReceived(snap)
+	received, err := layout.ReadPassed(snap)
 	if err != nil {
 		return err
 	}

@@ -1,6 +1,7 @@
 package layout
 
 import (
+	"fmt"
 	"strconv"
 
 	"github.com/typedfold/fold/runtime/kv"
@@ -10,6 +11,10 @@ import (
 // metaComplete holds the store's settled revision from just before its latest audit became pending, in decimal. Only a
 // store whose log has evicted values has it. A release that does not maintain it leaves it too low, which is safe.
 const metaComplete = "complete"
+
+// metaPassed holds the value of metaComplete and the store's cursor at that time, in decimal. It is written only if the
+// two differ, and is void once metaComplete has another value.
+const metaPassed = "passed"
 
 // Received says which revisions a store has certainly received. A store keeps no tombstones, but if it has received a
 // value and has no row at its key, then it has applied a delete.
@@ -43,6 +48,25 @@ func ReadReceived(s store.Snapshot) (Received, error) {
 	return received, err
 }
 
+// ReadPassed is ReadReceived with the cursor in place of the settled revision, which can be minutes behind on a busy or
+// scoped node. A store that has passed a value and has no row at its key has applied a delete, unless it has skipped
+// the value, and has not received the message that replaced it.
+func ReadPassed(s store.Snapshot) (Received, error) {
+	passed, err := ReadReceived(s)
+	if err != nil || passed == (Received{}) {
+		return passed, err
+	}
+
+	passed.Settled = s.Cursor().Revision()
+	record, err := store.Meta(s, metaPassed)
+	var completeTo, cursor uint64
+	_, malformed := fmt.Sscanf(string(record), "%d %d", &completeTo, &cursor)
+	if isCurrent := malformed == nil && completeTo == passed.CompleteTo; isCurrent && passed.MissedTo != 0 {
+		passed.CompleteTo = cursor
+	}
+	return passed, err
+}
+
 // CompleteTo returns Received.CompleteTo of a store with a pending audit.
 func CompleteTo(g store.Getter) (uint64, error) {
 	r := metaReader{from: g}
@@ -73,5 +97,11 @@ func AppendComplete(ops []store.Op, s store.Store, next kv.Cursor, auditBegins b
 	if facts.Mirror {
 		return append(ops, forget), nil
 	}
-	return append(ops, store.Op{Key: forget.Key, Value: strconv.AppendUint(nil, facts.Settled, 10)}), nil
+
+	ops = append(ops, store.Op{Key: forget.Key, Value: strconv.AppendUint(nil, facts.Settled, 10)})
+	if facts.Settled < cursor.Revision() {
+		record := fmt.Appendf(nil, "%d %d", facts.Settled, cursor.Revision())
+		ops = append(ops, store.Op{Key: store.MetaKey(metaPassed), Value: record})
+	}
+	return ops, nil
 }

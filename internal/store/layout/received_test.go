@@ -42,7 +42,7 @@ func TestAppendComplete(t *testing.T) {
 		},
 		"not all is settled": {
 			records: map[string]string{"settled": "9"}, next: evictingAt(30), auditBegins: true,
-			want: []store.Op{{Key: key, Value: []byte("9")}},
+			want: []store.Op{{Key: key, Value: []byte("9")}, {Key: store.MetaKey("passed"), Value: []byte("9 17")}},
 		},
 	} {
 		got, err := layout.AppendComplete(nil, storeWith(t, evictingAt(17), c.records), c.next, c.auditBegins)
@@ -78,5 +78,37 @@ func TestReceivedRevisions(t *testing.T) {
 		if !reflect.DeepEqual(got, c.want) {
 			t.Errorf("%s: got %v, want %v", name, got, c.want)
 		}
+	}
+}
+
+func TestFormatOfThePassedRecord(t *testing.T) {
+	s := storeWith(t, evictingAt(17), map[string]string{"settled": "9"})
+	ops := testkit.Value(layout.AppendComplete(nil, s, evictingAt(30), true))
+	testkit.Released(t, "the key of the record", ops[len(ops)-1].Key, "M.passed")
+	testkit.Released(t, "the record", ops[len(ops)-1].Value, "9 17")
+}
+
+func TestPassedRevisions(t *testing.T) {
+	type records = map[string]string
+	missed := string(kv.PendingAudit{Why: kv.AuditListing, At: 40}.AppendBytes(nil))
+	gapAfter := func(revision uint64) layout.Received {
+		return layout.Received{Settled: 50, CompleteTo: revision, MissedTo: 40}
+	}
+
+	for name, c := range map[string]struct {
+		records records
+		want    layout.Received
+	}{
+		"not all is settled":     {records{"settled": "9"}, layout.Received{Settled: 50}},
+		"a gap of a quiet node":  {records{"owed": missed, "complete": "9"}, gapAfter(9)},
+		"a gap of a busy node":   {records{"owed": missed, "complete": "9", "passed": "9 17"}, gapAfter(17)},
+		"an earlier gap's trace": {records{"owed": missed, "complete": "20", "passed": "9 17"}, gapAfter(20)},
+		"a mirror":               {records{"mirror": "1"}, layout.Received{}},
+	} {
+		snapshot := testkit.Value(storeWith(t, evictingAt(50), c.records).Snapshot())
+		if got, err := layout.ReadPassed(snapshot); got != c.want || err != nil {
+			t.Errorf("%s: got %+v and %v, want %+v", name, got, err, c.want)
+		}
+		testkit.Must(t, snapshot.Close())
 	}
 }

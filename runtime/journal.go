@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"iter"
+	"slices"
 	"time"
 
 	"github.com/typedfold/fold/internal/fold/follower"
@@ -111,7 +112,7 @@ func (r *recorder) begin(batches []*follower.Batch) {
 	if r == nil {
 		return
 	}
-	from, err := r.source()
+	from, err := r.source(batches)
 	r.Begin(r.upcoming.Cursor, r.upcoming.Log, from)
 	r.skips, r.missed = r.skips[:0], r.missed[:0]
 	for _, b := range batches {
@@ -130,17 +131,27 @@ func (r *recorder) begin(batches []*follower.Batch) {
 	}
 }
 
-func (r *recorder) source() (journal.Source, error) {
+func (r *recorder) source(batches []*follower.Batch) (journal.Source, error) {
 	if !r.upcoming.Reloads {
 		return journal.Live, nil
 	}
 	if r.usesArtifacts() {
+		if r.onlyRecords(batches) { // the repair may be refused, and a recovery then needs the journal's deletes
+			return journal.Live, nil
+		}
 		return journal.Load, nil
 	}
 	if loading, err := layout.Loading(r.fold.store); loading || err != nil {
 		return journal.Load, err
 	}
 	return journal.Repair, nil
+}
+
+// onlyRecords reports whether the commit leaves the rows and the cursor as they are.
+func (r *recorder) onlyRecords(batches []*follower.Batch) bool {
+	revision := r.upcoming.Cursor.Revision()
+	hasUpdates := slices.ContainsFunc(batches, func(b *follower.Batch) bool { return len(b.Updates) > 0 })
+	return !hasUpdates && revision != 0 && revision == r.fold.store.Cursor().Revision()
 }
 
 // usesArtifacts reports whether a repair takes its rows from an artifact. That passes over the markers, so any key that it

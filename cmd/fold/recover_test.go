@@ -241,6 +241,23 @@ func TestRecoverOnABucketThatHasEvicted(t *testing.T) {
 	f.wantRows(keeper, younger)
 }
 
+// The refused repair records that the restored bucket has evicted, which must not empty the journal.
+func TestANodeWithArtifactsKeepsItsJournalThroughALoss(t *testing.T) {
+	f := newLossFleet(t, natskv.BucketConfig{MaxAge: time.Hour}, natstest.Options{})
+	f.set("old", "a.1", "a.2")
+	n := f.add("n", "", fold.Artifacts())
+	f.set("", "a.2")
+	f.catchUp(n)
+
+	f.stop(n)
+	f.recreate()
+	f.set("later", "a.3")
+	f.evict()
+	f.start(n)
+	testkit.Eventually(t, "the node stops", func() bool { return n.db.Err() != nil })
+	holdsAll(t, f.ok(t, "log", n.dir), "route.a.2")
+}
+
 func TestRecoverRefusesToOverfillABucketThatDiscards(t *testing.T) {
 	testkit.Long(t)
 	f := newLossFleet(t, natskv.BucketConfig{MaxBytes: 4 << 10, DiscardOld: true}, natstest.Options{})

@@ -391,7 +391,7 @@ func (r *responder) status(ctx context.Context, full bool) Node {
 		for _, updates := range s.Unmatched {
 			n.Unmatched += updates
 		}
-		n.Further = s.SafetyCopy != nil && s.SafetyCopy.Further
+		n.Further = s.SafetyCopy != nil && (s.SafetyCopy.Further || s.SafetyCopy.EarlierFurther)
 	}
 	if s.Stuck != nil && s.Stuck.Part == runtime.StuckCommit { // a read may hang too
 		return n

@@ -42,8 +42,11 @@ func (p Permit) seenFrom(scope kv.Scope, own layout.Facts) safety.Permit {
 	lastWritten := own.LastMessage().UnixNano
 	checked, err := kv.ParseScope(cmp.Or(p.Checked, kv.AllKeys().String()))
 
+	// The cursor of a node with a scope also passes the writes of other scopes.
+	lastChange := cmp.Or(own.LastMessage().Revision, own.Cursor.Revision())
+
 	switch {
-	case stores.cover(scope, own.Cursor.Revision()):
+	case stores.cover(scope, lastChange):
 		return safety.Permit{Written: max(p.StoreWritten, lastWritten+1)}
 	case stores.cover(scope, 0):
 		return safety.Permit{Written: min(cmp.Or(p.StoreWritten, lastWritten), lastWritten-1), Lacked: stores.lack}

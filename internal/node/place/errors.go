@@ -19,9 +19,9 @@ type onlyCopyError struct {
 
 // hintAdopt needs another node, since the commands may not be able to read the damaged store.
 const hintAdopt = "check that this is the right NATS, since the next step copies rows into it; " +
-	"on the newest node with an undamaged store in $STORE (an older one brings deleted rows back), " +
-	"run `fold restore-bucket \"$STORE\" --keep-later` if the bucket lost writes, " +
-	"and then `fold adopt-log --fleet \"$STORE\"`; then start this node again; without such a node, restore the store from a backup"
+	"run `fold recover \"$STORE\"` on a node with an undamaged store in $STORE, or, to keep the bucket as it is, " +
+	"`fold adopt-log --fleet \"$STORE\"`; then start this node again; " +
+	"without such a node, restore the store from a backup"
 
 func newOnlyCopyError(r *Refusal, from Log, found error) error {
 	log, stream := "bucket", from.Stream

@@ -18,7 +18,7 @@ import (
 func TestRestoreABucketOnACluster(t *testing.T) {
 	testkit.Long(t)
 	t.Parallel()
-	const backup, remedy = "Back up and restore a bucket", "The bucket was re-created or restored"
+	const backup, remedy = "Back up and restore a bucket", "The separate steps"
 	testkit.Must(t, install())
 
 	cluster := natstest.NewCluster(t, 3)

@@ -76,9 +76,9 @@ func TestBucketRecreated(t *testing.T) {
 	n.await("the other router stops", 0, stopped)
 	n.put("two", "b")
 	n.serves("one", "a", "b")
-	n.contains(n.runbook("The bucket was re-created or restored", 0), "Wrote 1 change to", "wrote it later: route.acme.b")
+	n.contains(n.runbook("The separate steps", 0), "Wrote 1 change to", "wrote it later: route.acme.b")
 	for _, n := range []*node{n, other} {
-		n.contains(n.runbook("The bucket was re-created or restored", 2), "has adopted", "removing 0 of")
+		n.contains(n.runbook("The separate steps", 2), "has adopted", "removing 0 of")
 		n.serves("one", "a")
 		n.serves("two", "b")
 	}
@@ -235,7 +235,7 @@ func TestRestoreAFold(t *testing.T) {
 // The nodes have the only copy of an update, a new route and a delete. One node is down, and a writer goes on after the restore.
 func TestRestoreABucket(t *testing.T) {
 	testkit.Long(t)
-	const backup, remedy = "Back up and restore a bucket", "The bucket was re-created or restored"
+	const backup, remedy = "Back up and restore a bucket", "The separate steps"
 	s := newSite(t)
 	s.put("one:80", "a", "b", "same", "updated", "deleted", "later")
 	all := routers{s.newNode("DRILL_NODE=r0"), s.newNode("DRILL_NODE=r1"), s.newNode("DRILL_NODE=r2")}

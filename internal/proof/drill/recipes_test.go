@@ -90,7 +90,7 @@ func (s *service) backUp(st step, folder string) {
 }
 
 func restoreABucket(t *testing.T) {
-	const backup, remedy = "Back up and restore a bucket", "The bucket was re-created or restored"
+	const backup, remedy = "Back up and restore a bucket", "The separate steps"
 	s := runningService(t)
 	s.backUp(s.step("backups.md", backup, 0), "bucket")
 	s.endRows()

@@ -18,7 +18,7 @@ import (
 func TestLostBucketWithSeveralScopes(t *testing.T) {
 	l := newHub(t)
 	shell := l.host(l.srv)
-	const heading = "The bucket was re-created or restored"
+	const heading = "The separate steps"
 	step := func(i int, dir string) string { return shell.runbookWith(heading, i, "STORE="+dir, 0) }
 
 	put := func(tenant, domain string) {

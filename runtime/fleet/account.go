@@ -28,8 +28,8 @@ type lastCut struct {
 
 // noteCuts maintains r.cuts until ctx ends.
 func (r *responder) noteCuts(ctx context.Context, nc *nats.Conn) {
-	changes := nc.StatusChanged(nats.RECONNECTING, nats.CONNECTED)
-	r.wg.Go(func() {
+	go func() { // nobody waits for it, since both calls wait for a dial that hangs
+		changes := nc.StatusChanged(nats.RECONNECTING, nats.CONNECTED)
 		defer nc.RemoveStatusListener(changes)
 		for {
 			select {
@@ -42,7 +42,7 @@ func (r *responder) noteCuts(ctx context.Context, nc *nats.Conn) {
 				return
 			}
 		}
-	})
+	}()
 }
 
 func (c *lastCut) note(status nats.Status, w follower.WatchEnd) {

@@ -29,7 +29,11 @@ func TestHintsForARecreatedBucketKeepTheRows(t *testing.T) {
 		"node": func() string {
 			f, _ := w.serve(t, storePebble, path, runtime.Options{})
 			defer f.Close()
-			return runtime.Hint(f.Err())
+			first, withoutJoin, _ := strings.Cut(runtime.Hint(f.Err()), "fold.Join")
+			if args := hinted(t, first); args[0] != "recover" {
+				t.Errorf("the node's first hint is %q, want recover", args)
+			}
+			return withoutJoin
 		},
 	} {
 		w.replace(t)

@@ -14,7 +14,7 @@ func TestCommandsFindTheStoreOfAnOverlap(t *testing.T) {
 		t.Fatal(err)
 	}
 	takeStores := []string{
-		"rows", "log", "revert", "put-back", "restore-bucket", "adopt-log", "confirm",
+		"rows", "log", "revert", "put-back", "restore-bucket", "adopt-log", "confirm", "recover",
 		"inspect", "verify", "export", "import", "convert", "diff", "repair",
 	}
 	for _, c := range new(program).root().Commands() {

@@ -36,8 +36,6 @@ func (f *lossFleet) change(tenant string) {
 func TestRecoverLeadsToTheFurthestNode(t *testing.T) {
 	f := ordinaryFleet(t)
 	stale, fresh := f.add("stale", ""), f.add("fresh", "")
-	f.recover(fresh.dir, recovery.NotNeeded)
-
 	f.stop(stale)
 	f.change("a")
 	f.catchUp(fresh)
@@ -115,6 +113,59 @@ func TestRecoverRemembersANodeThatIsShutDownBetweenTwoRuns(t *testing.T) {
 	f.start(a)
 	f.recover(a.dir, recovery.Recovered)
 	f.wantRows(a)
+}
+
+func TestRecoverFinishesWithoutASourceThatIsDone(t *testing.T) {
+	testkit.Long(t)
+	f := ordinaryFleet(t)
+	stale, a, b := f.add("stale", "a"), f.add("a", "a"), f.add("b", "b")
+	f.stop(stale)
+	f.change("a")
+	f.catchUp(a, b)
+	f.recreate()
+
+	f.wantNext(a, b)
+	f.expect(t, cli.ExitOK, "restore-bucket", b.dir, "--yes")
+	f.stop(a)
+	f.stop(b)
+	f.start(stale)
+	f.wantRefusal(stale.dir, nil, "missing_nodes")
+	f.recover(stale.dir, recovery.Recovered, "--force")
+	f.wantRows(stale)
+}
+
+func TestRecoverTellsWritersFromAnOlderStore(t *testing.T) {
+	testkit.Long(t)
+	f := ordinaryFleet(t)
+	stale, fresh := f.add("stale", ""), f.add("fresh", "")
+	f.stop(stale)
+	f.change("a")
+	f.catchUp(fresh)
+	f.recreate()
+
+	f.set("old", "b.1", "a.1")
+	f.recover(fresh.dir, recovery.DryRun, "--dry-run")
+	f.expect(t, cli.ExitOK, "restore-bucket", stale.dir, "--keep-later", "--yes")
+	f.wantRefusal(fresh.dir, nil, "older_store")
+}
+
+func TestRecoverNamesANodeThatWouldLoseAllItsRows(t *testing.T) {
+	testkit.Long(t)
+	f := ordinaryFleet(t)
+	stale, wide := f.add("stale", "a"), f.add("wide", "")
+	f.stop(stale)
+	f.set("", "a.1", "a.2", "a.3")
+	f.catchUp(wide)
+	f.recreate()
+	f.start(stale)
+
+	r := f.recover(wide.dir, recovery.Refused)
+	if o := r.Obstacles[0]; o.Reason != "held_nodes" || !strings.HasSuffix(o.Text, ": stale") || !r.Permitted {
+		t.Fatalf("got %+v, want a permit and the stale node as held", r)
+	}
+	f.expect(t, cli.ExitOK, "adopt-log", stale.dir, "--force", "--yes")
+	f.recover(wide.dir, recovery.NotNeeded)
+	f.wantRows(stale, wide)
 }
 
 func TestRecoverRefusesIfANodeThatIsDownMayBeFurther(t *testing.T) {
@@ -255,7 +306,7 @@ func TestANodeWithArtifactsKeepsItsJournalThroughALoss(t *testing.T) {
 	f.evict()
 	f.start(n)
 	testkit.Eventually(t, "the node stops", func() bool { return n.db.Err() != nil })
-	holdsAll(t, f.ok(t, "log", n.dir), "route.a.2")
+	holdsAll(t, f.on(t, "log", n.dir).out, "delete\troute.a.2")
 }
 
 func TestRecoverRefusesToOverfillABucketThatDiscards(t *testing.T) {

@@ -175,6 +175,7 @@ var everyVerb = []struct {
 	{"put-back NODE --rejected --dry-run", 1, false},
 	{"restore-bucket NODE --dry-run", 0, false},
 	{"adopt-log STOPPED --dry-run", 0, false},
+	{"recover STOPPED --dry-run", 1, false},
 	{"confirm NODE --dry-run", 1, false},
 	{"repair --explain --dir STOPPED", 0, false},
 	{"inspect NODE", 0, false},

@@ -81,6 +81,21 @@ func (s *Share) Vouch(ctx context.Context, keys []string) error {
 	return s.count(ctx)
 }
 
+// Continue makes the share keep the decisions of an earlier comparison. A key that was written later then stays as it
+// is, even if the bucket has evicted that write meanwhile.
+func (s *Share) Continue(ctx context.Context, earlier *Share) error {
+	s.vouched = earlier.vouched
+	s.later = map[string]bool{}
+	for _, key := range earlier.Later {
+		s.later[key] = true
+	}
+
+	if len(s.vouched)+len(s.later) == 0 {
+		return nil
+	}
+	return s.count(ctx)
+}
+
 func (s *Share) count(ctx context.Context) error {
 	s.Tally = Tally{}
 	return s.Each(ctx, func(step Step) error {

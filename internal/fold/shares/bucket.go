@@ -38,3 +38,11 @@ func Room(log kv.LogInfo, writes, size uint64) (need uint64, fits bool) {
 	hasMessages := log.MaxMessages == 0 || withSpare(log.Messages+writes) <= log.MaxMessages
 	return need, hasBytes && hasMessages
 }
+
+// MayHaveEvicted reports whether a limit of the bucket may have removed messages since it was created.
+func MayHaveEvicted(log kv.LogInfo) bool {
+	maxAge := log.Retention.MaxAge
+	isOlder := maxAge > 0 && log.ServerTime.Sub(log.Created) > maxAge
+	discards := log.MaxBytes > 0 || log.MaxMessages > 0
+	return log.First > 1 && (isOlder || discards)
+}

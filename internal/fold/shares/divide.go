@@ -81,7 +81,7 @@ func (d Division) Remaining(own Node) (claims []Claim) {
 		for _, h := range handled {
 			// Nodes that reject values can differ in the rows that they serve, although they are equally far.
 			hasSameRows := h.Instance == own.Instance || h.Rejected == n.Rejected
-			if h.Applied == n.Applied && hasSameRows {
+			if h.Applied == n.Applied && hasSameRows && !d.outranks(n, h) {
 				others = others.With(h.Scope)
 			}
 		}

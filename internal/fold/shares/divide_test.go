@@ -111,6 +111,18 @@ func TestRemainingAsksOneNodeOfEachKind(t *testing.T) {
 	}
 }
 
+func TestAnEquallyFarNodeThatOutranksTheOwnOneRemains(t *testing.T) {
+	own, tenant := waiting("own", "", 9, mayLack), waiting("tenant", "x.", 9)
+	s := surveyOf(own, tenant)
+	progress := Divide(s, Progress{}).Begin(own, Region{})
+	progress.Finish(own, 0)
+
+	d := Divide(s, progress)
+	if claims := d.Remaining(own); len(claims) != 1 || d.IsDone(tenant) {
+		t.Errorf("got the claims %+v, and the tenant done: %t; want its claim, and false", claims, d.IsDone(tenant))
+	}
+}
+
 func TestReleasedLeavesOutTheScopesWithoutAWitness(t *testing.T) {
 	d := Divide(surveyOf(waiting("x", "x.", 9, witness), waiting("y", "y.", 9), waiting("wide", "", 5)), Progress{})
 	if got := d.Released(d.Vouched()).String(); got != "x." {

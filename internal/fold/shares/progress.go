@@ -71,9 +71,14 @@ func (p Progress) Knows(n Node) bool {
 	return slices.ContainsFunc(p.Sources, func(e Entry) bool { return e.includes(n) })
 }
 
+// isOf reports whether the entry has n's scope and cursor.
+func (e Entry) isOf(n Node) bool {
+	return e.Applied == n.Applied && e.Scope.Covers(n.Scope) && n.Scope.Covers(e.Scope.Scope)
+}
+
 // IsDone reports whether a run has written n's share.
 func (d Division) IsDone(n Node) bool {
-	return slices.ContainsFunc(d.Progress.Sources, func(e Entry) bool { return e.isDone(d.Log) && e.includes(n) })
+	return slices.ContainsFunc(d.Progress.Sources, func(e Entry) bool { return e.isDone(d.Log) && e.isOf(n) })
 }
 
 // Begin returns the record with which own begins to write. It forgets the sources that have gone meanwhile, since the
@@ -89,9 +94,7 @@ func (d Division) Begin(own Node, vouched Region) Progress {
 	p.Sources = slices.DeleteFunc(slices.Clone(d.Progress.Sources), d.isGone)
 
 	for _, n := range d.Owners() {
-		if !p.Knows(n) {
-			p.Sources = append(p.Sources, entryOf(n))
-		}
+		p.entry(n)
 	}
 	p.entry(own).Begun = true
 	return p
@@ -104,20 +107,14 @@ func (p *Progress) Finish(own Node, last uint64) {
 	e.DoneAt = last
 }
 
-func entryOf(n Node) Entry { return Entry{Node: n.Name, Scope: ScopeText{n.Scope}, Applied: n.Applied} }
-
 // entry returns the entry for n's scope and cursor, which it adds if there is none.
 func (p *Progress) entry(n Node) *Entry {
-	i := slices.IndexFunc(p.Sources, func(e Entry) bool { return e.includes(n) && entryOf(n).includesEntry(e) })
+	i := slices.IndexFunc(p.Sources, func(e Entry) bool { return e.isOf(n) })
 	if i < 0 {
 		i = len(p.Sources)
-		p.Sources = append(p.Sources, entryOf(n))
+		p.Sources = append(p.Sources, Entry{Node: n.Name, Scope: ScopeText{n.Scope}, Applied: n.Applied})
 	}
 	return &p.Sources[i]
-}
-
-func (e Entry) includesEntry(other Entry) bool {
-	return e.includes(Node{Scope: other.Scope.Scope, Applied: other.Applied})
 }
 
 // isGone reports whether the entry's share is still to be written, and no running node has its changes.

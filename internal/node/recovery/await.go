@@ -177,6 +177,10 @@ func (r *run) conclude(ctx context.Context, s shares.Survey) error {
 		return err
 	}
 
+	if maxAge := s.Log.Retention.MaxAge; r.result.Permitted && r.result.Plan == nil && 0 < maxAge && maxAge < agingTime {
+		r.note("compare the nodes with "+command("verify", "--fleet", "--bucket", s.Log.Bucket),
+			"with a max age of %v, rows may have aged out before every node had switched", maxAge)
+	}
 	if missing := s.In(shares.Missing); len(missing) > 0 {
 		r.note("run the command again once they have started", "these nodes are missing: %s",
 			nameList(shares.Names(missing)))
@@ -190,6 +194,10 @@ func (r *run) conclude(ctx context.Context, s shares.Survey) error {
 	}
 
 	if !r.result.Permitted && len(r.waited) == 0 {
+		if s.Young {
+			r.note("if NATS has just lost its data, run the command on a node from before that",
+				"the list of nodes is only %v old, so it may lack some that have not reconnected", s.RosterAge.Round(time.Second))
+		}
 		r.result.Outcome = NotNeeded
 		return nil
 	}

@@ -86,8 +86,7 @@ func (r *run) contest(ctx context.Context, share *restore.Share) (c shares.Conte
 		return c, err
 	}
 	c = r.division.Judge(r.own, share.Contested, peers, served)
-	r.served = c.Vouched
-	return c, share.Vouch(ctx, r.served)
+	return c, share.Vouch(ctx, c.Vouched)
 }
 
 // plan sets Result.Plan.
@@ -138,8 +137,10 @@ func (r *run) rowObstacles(ctx context.Context, share *restore.Share) (all []Obs
 		all = append(all, noRoom(share.Log, need))
 	}
 
-	// An earlier run that knew of this node has used no older store for its keys.
-	if share.Rewritten > 0 && len(share.Later) > 0 && !r.division.Progress.Knows(r.own) {
+	// Writers also repeat a few values, and return to earlier ones. An earlier run that knew of this node has used no
+	// older store for its keys.
+	wasWrittenBack := 2*share.Rewritten > share.Same+share.Add.Count+share.Change.Count
+	if wasWrittenBack && len(share.Later) > 0 && !r.division.Progress.Knows(r.own) {
 		outdated, _ := share.Outdated(ctx, share.Later) // without a journal, there is no sign of that
 		if len(outdated) > 0 {
 			all = append(all, olderValues(outdated))
@@ -174,11 +175,8 @@ func (r *run) noteRows(share *restore.Share, c shares.Contest) {
 			keyList(keysOf(c.Unknown)))
 	}
 
-	log := &share.Log
-	maxAge := log.Retention.MaxAge
-	hasAgedOut := maxAge > 0 && log.First > 1 && log.ServerTime.Sub(log.Created) > maxAge
-	if hasAgedOut && share.Add.Count > 0 && !r.result.Plan.Restored {
-		r.note("repeat the writes and deletes of that time",
-			"the new bucket is older than its max age of %v, so it may have evicted changes from after the loss", maxAge)
+	if share.Add.Count > 0 && shares.MayHaveEvicted(share.Log) {
+		r.note("repeat the writes and deletes that were made since the loss",
+			"the bucket may have evicted changes from after the loss, whose keys then get their earlier rows")
 	}
 }

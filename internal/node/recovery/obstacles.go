@@ -187,8 +187,8 @@ func held(findings []ahead.Finding) Obstacle {
 	for _, f := range findings {
 		names = append(names, f.Node)
 	}
-	const hint = "if its rows were deleted on purpose, run `fold adopt-log DIR --force --yes` on such a node; " +
-		"if it was down during the recovery and has the newest rows, run `fold restore-bucket DIR --keep-later` there"
+	const hint = "if those rows should exist, run `fold restore-bucket DIR --keep-later` on such a node; " +
+		"if they were deleted, run `fold adopt-log DIR --force` there"
 	return firm("held_nodes", hint, "these nodes stay stopped, since they would lose rows such as %q: %s",
 		findings[0].Keys[0], nameList(names))
 }

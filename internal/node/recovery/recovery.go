@@ -93,7 +93,7 @@ type Result struct {
 	// Next is the node on which to run the command next, and Why is the reason.
 	Next string `json:"next,omitempty"`
 	Why  string `json:"why,omitempty"`
-	// Nodes counts the nodes that have answered.
+	// Nodes counts the nodes that follow the bucket, or are catching up.
 	Nodes int `json:"nodes"`
 	// Permitted is true if the nodes have their permit.
 	Permitted bool       `json:"permitted"`
@@ -146,8 +146,6 @@ type run struct {
 	// waited has the names of the nodes that any survey has found waiting, and wasFenced is true if one has said so.
 	waited    map[string]bool
 	wasFenced bool
-	// served has the contested keys whose newest value another node serves.
-	served []string
 	// last is the highest revision that the bucket has had since the run began to write.
 	last uint64
 	// aging has the rows that the max age may evict before the nodes have switched.
@@ -183,7 +181,14 @@ func (r *run) recover(ctx context.Context) error {
 		return err
 	}
 	if !r.division.HasShare(r.own) {
-		return r.passOn()
+		// Without an owner, a node that is gone has written everything, and only the permit is left.
+		if next, ok := r.division.InsteadOf(r.own); ok {
+			const why = "its store is at revision %d, and is a better source than this one at %d"
+			return r.elsewhere(next, fmt.Sprintf(why, next.Applied, r.own.Applied))
+		}
+		if r.own.Loading {
+			return r.refuse(noSource())
+		}
 	}
 
 	share, err := r.compare(ctx)
@@ -205,16 +210,6 @@ func (r *run) recover(ctx context.Context) error {
 		return err
 	}
 	return r.release(ctx)
-}
-
-// passOn ends the run of a node that has no share.
-func (r *run) passOn() error {
-	next, ok := r.division.InsteadOf(r.own)
-	if !ok {
-		return r.refuse(noSource())
-	}
-	return r.elsewhere(next, fmt.Sprintf("its store is at revision %d, and is a better source than this one at %d",
-		next.Applied, r.own.Applied))
 }
 
 // preview ends a dry run.

@@ -108,8 +108,8 @@ func (r *run) mayChange(s shares.Survey, waited time.Duration, isLost bool) bool
 	switch {
 	case !slices.ContainsFunc(s.Nodes, isOwn):
 		return isFilling || waited < answerTime
-	case !isLost: // the run only waits for the nodes
-		return false
+	case !isLost: // if NATS has just come back empty, the other nodes need a moment to reconnect
+		return s.RosterAge < answerTime && len(s.In(shares.Waits)) == 0
 	}
 
 	risks := shares.Divide(s, shares.Progress{}).Risks()
@@ -132,7 +132,7 @@ func (r *run) survey(ctx context.Context) (shares.Survey, error) {
 		return s, fmt.Errorf("ask the nodes: %w", err)
 	}
 
-	r.result.Nodes = len(s.Nodes) - len(s.In(shares.Missing))
+	r.result.Nodes = len(s.In(shares.Follows)) + len(s.In(shares.Undecided))
 	for _, n := range s.In(shares.Waits) {
 		r.waited[n.Name] = true
 		r.wasFenced = r.wasFenced || n.Fenced
@@ -202,6 +202,8 @@ func (r *run) nextOwner(ctx context.Context) (_ shares.Node, why string, found b
 	for _, claim := range r.division.Remaining(r.own) {
 		key, knows := r.nodes.Unwritten(ctx, claim, r.division.Log.Created.UnixNano())
 		switch {
+		case key != "" && r.division.IsDone(claim.Node) && r.division.Log.Retention.MaxAge > 0:
+			return claim.Node, stillLacks(key) + "; if they have aged out again, " + raiseMaxAge(r.division.Log), true
 		case key != "":
 			return claim.Node, stillLacks(key), true
 		case !knows && !r.division.IsDone(claim.Node):

@@ -56,7 +56,7 @@ $(QUICK): export GOFLAGS = $(QUICK_FLAGS)
 $(QUICK): export GOGC = 400
 
 # The last release, with which make api compares.
-RELEASED ?= e7886991
+RELEASED ?= cb018b28
 
 .DEFAULT_GOAL := help
 

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/net/idna"
 
 	"github.com/typedfold/fold/client"
-	program "github.com/typedfold/fold/internal/proof/compat/testdata/releasee7886991"
+	program "github.com/typedfold/fold/internal/proof/compat/testdata/releasecb018b28"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/store/pebblestore"

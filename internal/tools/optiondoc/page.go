@@ -18,12 +18,24 @@ const intro = `<!-- Generated from the comments in proto/fold/v1/options.proto b
 # Options
 
 This page lists every option that you can set in a proto file, with its default. For examples, see
-[Schemas](../guides/schema.md).
-
-A node is a process of your program, and keeps its rows in a store on its own disk. So each option also says what a
-node does with its existing store if you change the option. The word in parentheses, such as SAFE or BREAKING, is the
-class of the change, as error messages and [Schema changes](../guides/schema-changes.md) name it.
+[Schemas](../guides/schema.md). Before you change an option, look up [what that does](#changing-an-option) to the rows
+that your nodes have stored.
 `
+
+const changesIntro = `
+## Changing an option
+
+The word in parentheses is the class of the change, as in [Schema changes](../guides/schema-changes.md).
+
+| Option | If you change it |
+|---|---|
+`
+
+// These begin the last two parts of each field's comment.
+const (
+	defaultLabel = "\nDefault: "
+	changeLabel  = "\nIf you change it: "
+)
 
 // page is the reference of the options in dir's options.proto. It fails when something there has no comment.
 func page(ctx context.Context, dir string) (string, error) {
@@ -36,7 +48,7 @@ func pageOf(ctx context.Context, source protocompile.Resolver) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	w := &writer{file: files[0], words: map[string]bool{}}
+	w := &writer{file: files[0], words: map[string]bool{}, optionsOf: map[string][]string{}}
 	w.collect()
 	w.write()
 	return w.out.String(), errors.Join(w.problems...)
@@ -47,6 +59,9 @@ type writer struct {
 	words    map[string]bool // names that are no English words, so that they stand as code in a text
 	out      strings.Builder
 	problems []error
+
+	effects   []string            // what changing an option can do, in the order of first mention
+	optionsOf map[string][]string // for each effect, links to the options that have it
 }
 
 func (w *writer) collect() {
@@ -72,13 +87,17 @@ func (w *writer) write() {
 	for i := range w.file.Extensions().Len() {
 		x := w.file.Extensions().Get(i)
 		of := strings.ToLower(strings.TrimSuffix(string(x.ContainingMessage().Name()), "Options"))
-		fmt.Fprintf(&w.out, "| `(%s)`, %s | a %s | %s |\n", x.FullName(), typeOf(x), of, w.cell(x))
+		fmt.Fprintf(&w.out, "| `(%s)`, %s | a %s | %s |\n", x.FullName(), typeOf(x), of, w.cell(w.comment(x)))
 	}
 	for i := range w.file.Messages().Len() {
 		w.message(w.file.Messages().Get(i))
 	}
 	for i := range w.file.Enums().Len() {
 		w.enum(w.file.Enums().Get(i))
+	}
+	w.out.WriteString(changesIntro)
+	for _, effect := range w.effects {
+		fmt.Fprintf(&w.out, "| %s | %s |\n", strings.Join(w.optionsOf[effect], ", "), effect)
 	}
 }
 
@@ -89,13 +108,28 @@ func (w *writer) message(m protoreflect.MessageDescriptor) {
 		f := m.Fields().Get(i)
 		fmt.Fprintf(&w.out, "\n### %s.%s\n\nType: %s\n", m.Name(), f.Name(), typeOf(f))
 		text := w.comment(f)
-		for _, part := range []string{"\nDefault: ", "\nIf you change it: "} {
+		for _, part := range []string{defaultLabel, changeLabel} {
 			if !strings.Contains(text, part) {
 				w.problems = append(w.problems, fmt.Errorf("the comment of %s has no line that begins with %q", f.FullName(), strings.TrimSpace(part)))
 			}
 		}
+		text, effect, found := strings.Cut(text, changeLabel)
 		w.text(text)
+		if found {
+			w.addEffect(fmt.Sprintf("%s.%s", m.Name(), f.Name()), effect)
+		}
 	}
+}
+
+// addEffect adds an option to the table of changes. Options whose effects have the same words share a row.
+func (w *writer) addEffect(option, effect string) {
+	effect = w.cell(effect)
+	effect = strings.ToUpper(effect[:1]) + effect[1:]
+	if w.optionsOf[effect] == nil {
+		w.effects = append(w.effects, effect)
+	}
+	anchor := strings.ToLower(strings.ReplaceAll(option, ".", ""))
+	w.optionsOf[effect] = append(w.optionsOf[effect], fmt.Sprintf("[%s](#%s)", option, anchor))
 }
 
 func (w *writer) enum(e protoreflect.EnumDescriptor) {
@@ -104,7 +138,7 @@ func (w *writer) enum(e protoreflect.EnumDescriptor) {
 	w.out.WriteString("\n| Value | Meaning |\n|---|---|\n")
 	for i := range e.Values().Len() {
 		v := e.Values().Get(i)
-		fmt.Fprintf(&w.out, "| `%s` | %s |\n", v.Name(), w.cell(v))
+		fmt.Fprintf(&w.out, "| `%s` | %s |\n", v.Name(), w.cell(w.comment(v)))
 	}
 }
 
@@ -144,17 +178,13 @@ func linesOf(at protoreflect.SourceLocation) string {
 	return strings.TrimSpace(out.String())
 }
 
-var lineStart = regexp.MustCompile(`^(Default|If you change it): `)
-
-// text writes a comment: its paragraphs and lists as they are, and "Default" and "If you change it" as a list.
+// text writes the paragraphs and lists of a comment.
 func (w *writer) text(comment string) {
 	w.out.WriteByte('\n')
 	indent := ""
 	for line := range strings.Lines(comment) {
 		line = w.code(strings.TrimSpace(line))
 		switch {
-		case lineStart.MatchString(line):
-			line, indent = lineStart.ReplaceAllString(line, "- $1: "), "  "
 		case strings.HasPrefix(line, "- "):
 			indent = "  "
 		case line == "":
@@ -167,8 +197,8 @@ func (w *writer) text(comment string) {
 }
 
 // cell is a comment as a cell of a table.
-func (w *writer) cell(d protoreflect.Descriptor) string {
-	return strings.ReplaceAll(w.code(strings.Join(strings.Fields(w.comment(d)), " ")), "|", `\|`)
+func (w *writer) cell(comment string) string {
+	return strings.ReplaceAll(w.code(strings.Join(strings.Fields(comment), " ")), "|", `\|`)
 }
 
 var codeWord = regexp.MustCompile("`[^`]+`|" +

@@ -31,6 +31,7 @@ func TestPageIsCurrent(t *testing.T) {
 }
 
 // TestPageOf: every option appears with its type, names are formatted as code, and a missing comment is an error.
+// Options with the same effect share a row in the table of changes.
 func TestPageOf(t *testing.T) {
 	const head = "// About the file.\n//\n// Rules:\n//\n//   - ONE: a rule\n//     of two lines.\nsyntax = \"proto3\"; package fold.v1; import \"google/protobuf/descriptor.proto\";\n"
 	const rest = `
@@ -47,6 +48,17 @@ message Table {
   // one_thing.
   // If you change it: "ONE".
   repeated Kind one_thing = 7;
+  // A name.
+  //
+  // Default: none.
+  // If you change it: nothing
+  // happens.
+  string name = 8;
+  // A size.
+  //
+  // Default: 0.
+  // If you change it: nothing happens.
+  uint32 size = 9;
 }
 // Kind is a kind.
 enum Kind {
@@ -76,9 +88,24 @@ Type: repeated [Kind](#kind)
 
 The kinds, ` + "`[a-z_]+` as by_kind | `{x...}`" + `.
 
-- Default: ` + "`KIND_ONE`" + `, of
-  ` + "`one_thing`" + `.
-- If you change it: ` + "`ONE`" + `.
+Default: ` + "`KIND_ONE`" + `, of
+` + "`one_thing`" + `.
+
+### Table.name
+
+Type: ` + "`string`" + `
+
+A name.
+
+Default: none.
+
+### Table.size
+
+Type: ` + "`uint32`" + `
+
+A size.
+
+Default: 0.
 
 ## Kind
 
@@ -88,6 +115,8 @@ Kind is a kind.
 |---|---|
 | ` + "`KIND_UNSPECIFIED`" + ` | None \| all. |
 | ` + "`KIND_ONE`" + ` | One, a ` + "`fold.Time`" + `. |
+` + changesIntro + `| [Table.one_thing](#tableone_thing) | ` + "`ONE`" + `. |
+| [Table.name](#tablename), [Table.size](#tablesize) | Nothing happens. |
 `
 	if d := cmp.Diff(intro+want, got); d != "" {
 		t.Errorf("-want +have:\n%s", d)

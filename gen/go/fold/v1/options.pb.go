@@ -40,10 +40,8 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// KeyType is the type of a key variable for which the message has no field. It
-// selects the variable's Go type in the generated key struct. KEY_TYPE_UUID,
-// KEY_TYPE_HOST and KEY_TYPE_PATH can also be set for a variable that has a
-// field.
+// KeyType is the type of a key variable. It selects the variable's Go type in
+// the generated key struct.
 type KeyType int32
 
 const (
@@ -69,14 +67,12 @@ const (
 	KeyType_KEY_TYPE_TIMESTAMP KeyType = 9
 	// fold.Span: seconds and nanoseconds.
 	KeyType_KEY_TYPE_DURATION KeyType = 10
-	// A string that holds a host name, or a pattern such as "*.example.com".
-	// Writes and reads convert it to a canonical spelling, so "Shop.example." and
-	// "shop.example" are the same key. Its default encoding is ENCODING_ESC, even
-	// with KEYS_NATURAL.
+	// A string that holds a host name, or a pattern such as "*.example.com". It
+	// is converted to a canonical spelling. Its default encoding is ENCODING_ESC,
+	// even with KEYS_NATURAL.
 	KeyType_KEY_TYPE_HOST KeyType = 11
-	// A string that holds a URL path or a path prefix. Writes and reads convert
-	// it to a canonical spelling, so "/api/" and "/api" are the same key. Its
-	// default encoding is ENCODING_ESC, even with KEYS_NATURAL.
+	// A string that holds a URL path or a path prefix. It is converted and
+	// encoded like a host.
 	KeyType_KEY_TYPE_PATH KeyType = 12
 )
 
@@ -148,14 +144,11 @@ const (
 	// The setting of the file, or else KEYS_ESCAPED.
 	Keys_KEYS_UNSPECIFIED Keys = 0
 	// Variables are escaped, so that any value can be part of a key, and keys
-	// sort by value. The string "eu-west" is written as "eu/2Dwest", and the
-	// unsigned number 42 as "b42". This is the default.
+	// sort by value. The string "eu-west" is written as "eu/2Dwest".
 	Keys_KEYS_ESCAPED Keys = 1
-	// Variables are written as plain text, as other NATS clients would write
-	// them. Strings use ENCODING_VERBATIM, integers ENCODING_DECIMAL, and enums
-	// ENCODING_ENUM_NAME. Other types keep their default encodings. Writing a
-	// string that NATS does not allow in a key returns an error. If the key has
-	// an integer or an enum, rows are listed in text order, and not by value.
+	// Variables are written as plain text. Strings use ENCODING_VERBATIM,
+	// integers ENCODING_DECIMAL, and enums ENCODING_ENUM_NAME. Other types keep
+	// their default encodings.
 	Keys_KEYS_NATURAL Keys = 2
 )
 
@@ -200,10 +193,9 @@ func (Keys) EnumDescriptor() ([]byte, []int) {
 	return file_fold_v1_options_proto_rawDescGZIP(), []int{1}
 }
 
-// Encoding selects how a value is written as a token, which is one of the
-// dot-separated parts of a NATS key. Each value has exactly one token. An
-// encoding is ordered if its tokens sort as the values do, so that lists and
-// ranges return rows in the order of their values.
+// Encoding selects how a value is written into a NATS key. With an ordered
+// encoding, keys sort as the values do. See docs/reference/encodings.md for
+// examples.
 type Encoding int32
 
 const (
@@ -214,8 +206,7 @@ const (
 	// for strings.
 	Encoding_ENCODING_ESC Encoding = 1
 	// A string or bytes, unchanged. Ordered. The value must match
-	// [-/_=a-zA-Z0-9]+, and writing any other returns an error. A tail variable,
-	// written {name...}, holds the rest of the key, including its dots.
+	// [-/_=a-zA-Z0-9]+. A tail may also have dots.
 	Encoding_ENCODING_VERBATIM Encoding = 2
 	// An integer or an enum's number, after a prefix that gives its number of
 	// digits. Ordered. The default for integers and enums.
@@ -227,15 +218,12 @@ const (
 	Encoding_ENCODING_HEX Encoding = 5
 	// 0 or 1. Ordered. The default for bool.
 	Encoding_ENCODING_BOOL Encoding = 6
-	// A UUID as 36 lower-case characters. Ordered. The default for UUIDs. On a
-	// string or bytes field, it declares that the field holds a UUID.
+	// A UUID as 36 lower-case characters. Ordered. The default for UUIDs.
 	Encoding_ENCODING_UUID Encoding = 7
 	// Seconds and nanoseconds. Ordered. The default for Timestamp and Duration.
 	Encoding_ENCODING_TIME Encoding = 8
-	// The name of an enum value. Not ordered. If you add a value to the enum,
-	// each node rechecks its stored values at its next start (REFOLD). If you
-	// rename or remove one, nodes refuse to open their existing stores
-	// (BREAKING), because keys with that name would become unreadable.
+	// The name of an enum value. Not ordered. Adding a value to the enum is a
+	// REFOLD. Renaming or removing one is BREAKING.
 	Encoding_ENCODING_ENUM_NAME Encoding = 9
 )
 
@@ -300,14 +288,13 @@ type Codec int32
 const (
 	// In the option `value`, the same as CODEC_PROTO. Not allowed in also_read.
 	Codec_CODEC_UNSPECIFIED Codec = 0
-	// Binary protobuf. The default.
+	// Binary protobuf.
 	Codec_CODEC_PROTO Codec = 1
 	// ProtoJSON.
 	Codec_CODEC_PROTOJSON Codec = 2
 	// Plain bytes or text. The message must have exactly one field that is not
-	// part of the key, of type bytes or string, and the value is that field's
-	// content. If the message also has key fields, set BIND_FILL, because the
-	// value has no room for them.
+	// part of the key, of type bytes or string. If it also has key fields, set
+	// BIND_FILL.
 	Codec_CODEC_RAW Codec = 3
 	// A JSON object, for buckets that you share with programs that don't use
 	// protobuf. Unlike ProtoJSON, it includes fields with zero values, and writes
@@ -376,7 +363,7 @@ const (
 	// The same as BIND_MATCH.
 	Bind_BIND_UNSPECIFIED Bind = 0
 	// The value repeats the key fields. Nodes reject a value whose key fields
-	// differ from its key. This is the default.
+	// differ from its key.
 	Bind_BIND_MATCH Bind = 1
 	// Writers omit the key fields from the value. Readers fill them in from the
 	// key, whatever the value holds.
@@ -424,15 +411,14 @@ func (Bind) EnumDescriptor() ([]byte, []int) {
 	return file_fold_v1_options_proto_rawDescGZIP(), []int{4}
 }
 
-// OnReject selects what a node does when the newest value of a key is invalid
-// for its table, so that the node rejects the value.
+// OnReject selects what a node does when the newest value of a key is invalid,
+// for example because another client wrote bytes that don't decode.
 type OnReject int32
 
 const (
 	// The setting of the file, or else ON_REJECT_KEEP_OLD.
 	OnReject_ON_REJECT_UNSPECIFIED OnReject = 0
-	// The node goes on serving the last valid value, and sets `Row.Stale`. This
-	// is the default.
+	// The node goes on serving the last valid value, and sets `Row.Stale`.
 	OnReject_ON_REJECT_KEEP_OLD OnReject = 1
 	// The node treats the row as absent until a valid value arrives.
 	OnReject_ON_REJECT_DROP_ROW OnReject = 2
@@ -483,15 +469,13 @@ func (OnReject) EnumDescriptor() ([]byte, []int) {
 	return file_fold_v1_options_proto_rawDescGZIP(), []int{5}
 }
 
-// OnAgeOut selects what a node does with a row when NATS evicts its value from
-// the bucket, because of a TTL, a max age or a size limit.
+// OnAgeOut selects what a node does with a row when NATS evicts its value.
 type OnAgeOut int32
 
 const (
 	// The same as ON_AGE_OUT_KEEP.
 	OnAgeOut_ON_AGE_OUT_UNSPECIFIED OnAgeOut = 0
-	// The node goes on serving the row, because no client has deleted it. This is
-	// the default.
+	// The node goes on serving the row.
 	OnAgeOut_ON_AGE_OUT_KEEP OnAgeOut = 1
 	// The node removes the row.
 	OnAgeOut_ON_AGE_OUT_DROP OnAgeOut = 2
@@ -546,19 +530,16 @@ type File struct {
 	// sets `Config.BucketName`.
 	//
 	// Default: none. Each table must then name its own bucket.
-	// If you change it: nodes refuse to open their existing stores (BREAKING) if
-	// a table uses this default, because its rows would come from another bucket.
+	// If you change it: if a table uses this default, nodes refuse to open their
+	// existing stores (BREAKING).
 	Bucket string `protobuf:"bytes,1,opt,name=bucket,proto3" json:"bucket,omitempty"`
-	// What a node does when the newest value of a key is invalid for its table,
-	// for example because another client wrote bytes that don't decode.
+	// What a node does when the newest value of a key is invalid for its table.
 	//
-	// Default: ON_REJECT_KEEP_OLD, so the node goes on serving the last valid
-	// value.
-	// If you change it: for the tables that use this default, each node rechecks
-	// its stored values at its next start (REFOLD).
+	// Default: ON_REJECT_KEEP_OLD.
+	// If you change it: each node rechecks its stored values at its next start
+	// (REFOLD).
 	OnReject OnReject `protobuf:"varint,2,opt,name=on_reject,json=onReject,proto3,enum=fold.v1.OnReject" json:"on_reject,omitempty"`
-	// How the file's tables write the variables of their key patterns into NATS
-	// keys: escaped, or as plain text.
+	// Whether the file's tables escape the variables in their keys.
 	//
 	// Default: KEYS_ESCAPED.
 	// If you change it: if any key variable gets another encoding as a result,
@@ -623,75 +604,63 @@ func (x *File) GetKeys() Keys {
 // their values are read.
 type Table struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The pattern of the table's keys, such as "route.{tenant}.{domain}". Dots
-	// separate its segments. Each segment is either literal text or one
-	// {variable}, which names a field of the message.
-	//
-	// The first segment must be literal text, unless the table has KEYS_NATURAL.
-	// The last segment may be a tail, written {variable...}, which matches one or
-	// more tokens of the key.
+	// The pattern of the table's keys, such as "route.{tenant}.{domain}". Each
+	// {variable} names a field of the message. The last one may be a tail,
+	// written {variable...}, which matches the rest of the key. See
+	// docs/reference/encodings.md.
 	//
 	// Default: none. The option is required.
-	// If you change it: nodes refuse to open their existing stores (BREAKING),
-	// because they would misread the existing keys. You can rename a variable
-	// together with its field, as long as the field keeps its number (SAFE).
+	// If you change it: nodes refuse to open their existing stores (BREAKING).
+	// You can rename a variable together with its field, as long as the field
+	// keeps its number (SAFE).
 	Key string `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
-	// Sets the type or the encoding of a variable in the key pattern. Add one
-	// `part` for each such variable. If the message has no field for a variable,
-	// the variable exists only in the key, and needs a `part` that gives its
-	// type.
+	// Sets the type or the encoding of a variable in the key pattern. If the
+	// message has no field for a variable, the variable needs a `part` that gives
+	// its type.
 	//
 	// Default: each variable has the type of its field, and that type's default
 	// encoding.
-	// If you change it: the effect depends on which field of Part you change. If
-	// a variable that existed only in the key gets a field, or the reverse, nodes
-	// refuse to open their existing stores (BREAKING).
+	// If you change it: if a variable that existed only in the key gets a field,
+	// or the reverse, nodes refuse to open their existing stores (BREAKING).
 	Part []*Part `protobuf:"bytes,2,rep,name=part,proto3" json:"part,omitempty"`
-	// The name of the bucket that holds the table. It must match [A-Za-z0-9_-]+.
+	// The name of the bucket that holds the table.
 	//
 	// Default: the `bucket` of the file's option.
-	// If you change it: nodes refuse to open their existing stores (BREAKING),
-	// because the rows would come from another bucket.
+	// If you change it: nodes refuse to open their existing stores (BREAKING).
 	Bucket string `protobuf:"bytes,3,opt,name=bucket,proto3" json:"bucket,omitempty"`
 	// The format in which writers encode the table's values. Readers accept this
 	// codec and those in also_read.
 	//
 	// Default: CODEC_PROTO, which is binary protobuf.
 	// If you change it: each node rechecks its stored values at its next start
-	// (REFOLD). Nodes reject the values that are still in the previous codec,
-	// unless you list that codec in also_read.
+	// (REFOLD). Nodes reject the values in the previous codec, unless you list it
+	// in also_read.
 	Value Codec `protobuf:"varint,4,opt,name=value,proto3,enum=fold.v1.Codec" json:"value,omitempty"`
 	// Whether the fields that make up the key are also stored in the value.
 	//
-	// Default: BIND_MATCH, so the value repeats them and must agree with the key.
+	// Default: BIND_MATCH.
 	// If you change it: each node rechecks its stored values at its next start
 	// (REFOLD).
 	Bind Bind `protobuf:"varint,5,opt,name=bind,proto3,enum=fold.v1.Bind" json:"bind,omitempty"`
-	// The table's secondary indexes. Each node builds them in its own store.
+	// The table's secondary indexes.
 	//
 	// Default: none.
-	// If you change it: if you add, remove or rename an index, or change its
-	// fields, each node updates the index at its next start (REINDEX). If the
-	// index has `host`, `path` or `cidr`, the node also rechecks its stored
-	// values (REFOLD). The buf plugin, which checks schema changes in CI, refuses
-	// a new index whose name was in retired_index.
+	// If you change it: each node builds or removes the index at its next start
+	// (REINDEX).
 	Index []*Index `protobuf:"bytes,6,rep,name=index,proto3" json:"index,omitempty"`
 	// Checks each value with the program's validator, such as protovalidate.
-	// Writing an invalid value returns an error. If another client stores an
-	// invalid value, nodes reject it, and on_reject decides what they serve.
+	// Writers refuse an invalid value, and nodes reject it. See
+	// docs/guides/validation.md.
 	//
 	// Default: false.
 	// If you change it: each node rechecks its stored values at its next start
-	// (REFOLD). Nodes also do so after a change of the validation rules or of the
-	// validator.
+	// (REFOLD).
 	Validate bool `protobuf:"varint,7,opt,name=validate,proto3" json:"validate,omitempty"`
-	// What a node does when the newest value of a key is invalid for the table,
-	// for example because another client wrote bytes that don't decode.
+	// What a node does when the newest value of a key is invalid for the table.
 	//
 	// Default: the on_reject of the file's option, or else ON_REJECT_KEEP_OLD.
 	// If you change it: each node rechecks its stored values at its next start
-	// (REFOLD), because the setting decides what is served for the keys that are
-	// already rejected.
+	// (REFOLD).
 	OnReject OnReject `protobuf:"varint,8,opt,name=on_reject,json=onReject,proto3,enum=fold.v1.OnReject" json:"on_reject,omitempty"`
 	// The prefix of the table's generated Go names, such as Route in RouteTable
 	// and RouteKey. It must be an exported Go identifier.
@@ -700,17 +669,16 @@ type Table struct {
 	// If you change it: stored data is not affected (SAFE), but you must update
 	// the Go code that uses the generated names.
 	GoName string `protobuf:"bytes,9,opt,name=go_name,json=goName,proto3" json:"go_name,omitempty"`
-	// The maximum size of an encoded value, in bytes. Writing a larger value
-	// returns an error. If another client stores a larger value, nodes reject it,
-	// and on_reject decides what they serve.
+	// The maximum size of an encoded value, in bytes. Writers refuse a larger
+	// value, and nodes reject it.
 	//
 	// Default: 0, which means that the table has no limit of its own.
 	// If you change it: each node rechecks its stored values at its next start
 	// (REFOLD).
 	MaxValueBytes uint32 `protobuf:"varint,10,opt,name=max_value_bytes,json=maxValueBytes,proto3" json:"max_value_bytes,omitempty"`
-	// The names of indexes that you have removed from the table. No new index may
-	// take one of these names, so code that was written for the old index never
-	// reads a different one by mistake.
+	// The names of indexes that you have removed. The buf plugin refuses a new
+	// index with one of these names, so that old code never reads a different
+	// index by mistake.
 	//
 	// Default: none.
 	// If you change it: stored data is not affected (SAFE).
@@ -718,63 +686,54 @@ type Table struct {
 	// Other codecs that readers accept besides the one in `value`, for example
 	// while you move a table from binary protobuf to JSON.
 	//
-	// If you set this option, writers name their codec in the Content-Type header
-	// of each message, and readers decode with the codec that the header names.
-	// If the header is missing or names none of the table's codecs, a reader
-	// tries the codec in `value` first, and then these in order.
+	// Writers then name their codec in the Content-Type header. If the header is
+	// missing or names none of the table's codecs, a reader tries the codec in
+	// `value` first, and then these in order. CODEC_RAW accepts nearly any value,
+	// so list it last.
 	//
 	// Default: none. Readers use only the codec in `value`, whatever the header
 	// says.
 	// If you change it: each node rechecks its stored values at its next start
 	// (REFOLD).
 	AlsoRead []Codec `protobuf:"varint,12,rep,packed,name=also_read,json=alsoRead,proto3,enum=fold.v1.Codec" json:"also_read,omitempty"`
-	// What a node does with a row when NATS evicts its value from the bucket,
-	// because of a TTL, a max age or a size limit.
+	// What a node does with a row when NATS evicts its value, because of a TTL, a
+	// max age or a size limit. See docs/guides/repair.md.
 	//
-	// Default: ON_AGE_OUT_KEEP, so nodes go on serving the row.
-	// If you change it: after a change to ON_AGE_OUT_DROP, each node rechecks its
-	// stored values at its next start (REFOLD), and then removes the rows that
-	// the bucket has already evicted. A change to ON_AGE_OUT_KEEP affects only
-	// later evictions (SAFE), so rows that were removed don't come back.
+	// Default: ON_AGE_OUT_KEEP.
+	// If you change it: after a change to ON_AGE_OUT_DROP, nodes remove the rows
+	// that the bucket has already evicted (REFOLD). A change to ON_AGE_OUT_KEEP
+	// does not bring rows back (SAFE).
 	OnAgeOut OnAgeOut `protobuf:"varint,13,opt,name=on_age_out,json=onAgeOut,proto3,enum=fold.v1.OnAgeOut" json:"on_age_out,omitempty"`
-	// How the table writes the variables of its key pattern into NATS keys:
-	// escaped, or as plain text. To override this for one variable, set `enc` in
-	// its `part` or on its field. The option does not affect indexes.
+	// Whether the table escapes the variables in its keys. To override this for
+	// one variable, set `enc` in its `part` or on its field.
 	//
 	// Default: the `keys` of the file's option, or else KEYS_ESCAPED.
 	// If you change it: if any key variable gets another encoding as a result,
-	// nodes refuse to open their existing stores (BREAKING). Otherwise stored
-	// data is not affected (SAFE).
+	// nodes refuse to open their existing stores (BREAKING).
 	Keys Keys `protobuf:"varint,14,opt,name=keys,proto3,enum=fold.v1.Keys" json:"keys,omitempty"`
-	// Keeps the table's old values out of the journal, which is the undo log on
-	// each node's disk. Set it for secrets, and for rows that change so often
-	// that they would fill the journal.
-	//
-	// You can then no longer list the table's changes with `fold log`, or undo
-	// them with `fold revert`. The alert FoldMassChange also relies on the
-	// journal, so it does not fire for this table.
+	// Keeps the table's old values out of the journal, which is each node's undo
+	// log. Set it for secrets, and for rows that change so often that they would
+	// fill the journal. `fold log`, `fold revert` and the alert FoldMassChange
+	// then don't cover the table.
 	//
 	// Default: false.
 	// If you change it: the rows are not affected (SAFE). When you set it, each
 	// node erases the table's existing values from its journal.
 	NoJournal bool `protobuf:"varint,15,opt,name=no_journal,json=noJournal,proto3" json:"no_journal,omitempty"`
-	// Makes this a table that your code computes from the records of a stream,
-	// instead of one that is read from a bucket. Give the name of a stream that
-	// this file or one of its imports declares. The tables of one file that name
-	// the same stream form one projection. See docs/streams/projections.md.
+	// Makes this a table that your code computes from the records of a stream.
+	// Name a stream that this file or one of its imports declares. The tables of
+	// one file that name the same stream form one projection. See
+	// docs/streams/projections.md.
 	//
 	// Default: none, so the rows come from a bucket.
-	// If you change it: nodes refuse to open their existing stores (BREAKING),
-	// because the rows would come from another source.
+	// If you change it: nodes refuse to open their existing stores (BREAKING).
 	From string `protobuf:"bytes,20,opt,name=from,proto3" json:"from,omitempty"`
-	// Ties each row to the process that wrote it. Name a string field of the
-	// message. The field holds the ID of the writer's session, which lasts as
-	// long as the process sends heartbeats. When the session ends, its rows are
+	// Ties each row to the process that wrote it. Name a string field, which will
+	// hold the ID of the writer's session. When the session ends, its rows are
 	// deleted. See docs/guides/sessions.md.
 	//
 	// Default: none, so a row stays until someone deletes it.
-	// If you change it: stored data is not affected (SAFE). If you remove the
-	// option, rows are no longer deleted when the process that wrote them dies.
+	// If you change it: stored data is not affected (SAFE).
 	Owner         string `protobuf:"bytes,21,opt,name=owner,proto3" json:"owner,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -929,8 +888,8 @@ func (x *Table) GetOwner() string {
 	return ""
 }
 
-// Stream declares an append-only stream: the type of its records, and how they
-// are read.
+// Stream declares an append-only stream. Its message must stay able to decode
+// the records that the stream already holds.
 type Stream struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The name by which a table's `from` option refers to the stream. It must
@@ -938,27 +897,24 @@ type Stream struct {
 	// server, which your program supplies.
 	//
 	// Default: none. The option is required.
-	// If you change it: nodes that compute tables from the stream refuse to open
-	// their existing stores (BREAKING).
+	// If you change it: nodes refuse to open their existing stores (BREAKING).
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// The format of the records' bodies: CODEC_PROTO or CODEC_PROTOJSON.
 	//
-	// Default: CODEC_PROTO, which is binary protobuf.
+	// Default: CODEC_PROTO.
 	// If you change it: nodes reject the records that are in the other codec. A
 	// node also recomputes its rows from the stream at its next start, if the
 	// stream still has all of its records.
 	Value Codec `protobuf:"varint,2,opt,name=value,proto3,enum=fold.v1.Codec" json:"value,omitempty"`
 	// What a projection does with a record that it can't decode, or that your
-	// `apply` function rejects with fold.RejectRecord. With ON_REJECT_HALT, the
-	// projection stops at that record. With ON_REJECT_KEEP_OLD, it lists the
-	// record as rejected, changes no row, and continues.
+	// `apply` function rejects. With ON_REJECT_HALT, it stops at that record.
+	// With ON_REJECT_KEEP_OLD, it lists the record as rejected, and continues.
 	//
 	// Default: the on_reject of the file's option, or else ON_REJECT_KEEP_OLD.
-	// If you change it: stored data is not affected (SAFE). The new setting
-	// applies to later records.
+	// If you change it: stored data is not affected (SAFE).
 	OnReject OnReject `protobuf:"varint,3,opt,name=on_reject,json=onReject,proto3,enum=fold.v1.OnReject" json:"on_reject,omitempty"`
 	// The prefix of the stream's generated Go names, such as Ledger in
-	// LedgerRecord. It must be an exported Go identifier.
+	// LedgerRecord.
 	//
 	// Default: derived from the stream's name, so "order_events" becomes
 	// OrderEvents.
@@ -1036,36 +992,26 @@ type Part struct {
 	// If you change it: stored data is not affected (SAFE), provided that you
 	// rename the variable in the key pattern too.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// The type of a variable that exists only in the key, because the message has
-	// no field for it.
-	//
-	// Three types can also be set for a variable that does have a field.
-	// KEY_TYPE_UUID declares that a string or bytes field holds a UUID.
-	// KEY_TYPE_HOST and KEY_TYPE_PATH declare that a string field holds a host
-	// name or a URL path.
+	// The type of a variable that exists only in the key. For a variable that has
+	// a field, you can set KEY_TYPE_UUID, KEY_TYPE_HOST or KEY_TYPE_PATH.
 	//
 	// Default: the type of the variable's field.
 	// If you change it: nodes refuse to open their existing stores (BREAKING),
-	// with two exceptions. You can widen an integer from 32 to 64 bits, unless it
-	// has ENCODING_HEX. In a table of a bucket, you can also switch between a
-	// string and a host or path, if the encoding stays the same. In both cases
-	// each node rechecks its stored values at its next start (REFOLD).
+	// with two exceptions (REFOLD). You can widen an integer from 32 to 64 bits,
+	// unless it has ENCODING_HEX. In a table of a bucket, you can switch between
+	// a string and a host or path, if the encoding stays the same.
 	Type KeyType `protobuf:"varint,2,opt,name=type,proto3,enum=fold.v1.KeyType" json:"type,omitempty"`
-	// How the variable's value is written into the key. This overrides an `enc`
-	// option on the variable's field.
+	// How the variable's value is written into the key.
 	//
 	// Default: the `enc` option of the field, or else the default encoding of the
 	// variable's type.
-	// If you change it: nodes refuse to open their existing stores (BREAKING),
-	// because they would misread the existing keys.
+	// If you change it: nodes refuse to open their existing stores (BREAKING).
 	Enc Encoding `protobuf:"varint,3,opt,name=enc,proto3,enum=fold.v1.Encoding" json:"enc,omitempty"`
-	// The name of the variable's field in the generated key struct. It must be an
-	// exported Go identifier.
+	// The name of the variable's field in the generated key struct.
 	//
-	// Default: derived from the variable's name, so "node_id" becomes NodeID, and
-	// "spec.host" becomes SpecHost.
+	// Default: derived from the variable's name, so "node_id" becomes NodeID.
 	// If you change it: stored data is not affected (SAFE), but you must update
-	// the Go code that uses the name.
+	// the Go code that uses the generated names.
 	GoName        string `protobuf:"bytes,4,opt,name=go_name,json=goName,proto3" json:"go_name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1130,47 +1076,34 @@ func (x *Part) GetGoName() string {
 }
 
 // Index declares one secondary index of a table. Each node keeps the index in
-// its own store, and nothing is written to the bucket.
+// its own store.
 type Index struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The index's name, in lower_snake_case. It determines the names of the
-	// generated methods: "by_node" generates ListByNode and CountByNode. The name
-	// "node" generates the same methods, so a table can't have both names.
+	// The index's name, in lower_snake_case. The name "by_node" generates the
+	// methods ListByNode, CountByNode and PeekAllByNode. So does "node", so a
+	// table can't have both.
 	//
 	// Default: none. The option is required.
 	// If you change it: each node rebuilds the index at its next start (REINDEX).
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// The fields by which you look rows up, at most 8. Give a field's name, or a
-	// dotted path to a nested field.
+	// dotted path to a nested field. One repeated field or map may be among them,
+	// as in "tokens.hash". See docs/reference/encodings.md.
 	//
-	// An index may include one repeated field or map, as in "tokens.hash". A row
-	// is then found by any of its elements. If you name several fields of the
-	// elements, they must all match in the same element. A map such as "labels"
-	// counts as the two fields "labels.key" and "labels.value", and you can also
-	// name just one of those.
-	//
-	// If an indexed field has presence, as an `optional` field does, the index
-	// omits the rows or elements in which that field is unset. In a file that
-	// declares a protobuf edition, singular fields have presence by default.
+	// If a field has presence, as an `optional` field does, the index omits the
+	// rows in which that field is unset.
 	//
 	// Default: none. An index needs at least one field, unless it has `host`,
 	// `path`, `cidr` or order_by.
 	// If you change it: each node rebuilds the index at its next start (REINDEX).
-	// It also does so if an indexed field gets an encoding that changes the
-	// index's entries. To change the number or the type of a field, see
-	// docs/guides/schema-changes.md.
 	Fields []string `protobuf:"bytes,2,rep,name=fields,proto3" json:"fields,omitempty"`
-	// Declares that at most one row should have each value. For an index
-	// "by_cert", this generates GetByCert, which returns the one matching row. It
-	// also generates PeekByCert, which reads that row from memory if you open the
-	// table with fold.Resident.
+	// Declares that at most one row should have each value. An index "by_cert"
+	// then generates GetByCert and PeekByCert, which return one row.
 	//
-	// The option does not prevent duplicates, because a node can't refuse rows
-	// that are already in the bucket. If several rows match, GetByCert returns an
-	// error that lists their keys.
+	// The option does not prevent duplicates. If several rows match, GetByCert
+	// returns an error that lists their keys.
 	//
-	// Default: false. An index "by_node" then has the methods ListByNode,
-	// CountByNode and PeekAllByNode.
+	// Default: false.
 	// If you change it: stored data is not affected (SAFE).
 	Unique bool `protobuf:"varint,3,opt,name=unique,proto3" json:"unique,omitempty"`
 	// The name of a string field that holds a host pattern: "example.com",
@@ -1178,60 +1111,44 @@ type Index struct {
 	//
 	// An index with `host`, `path` or `cidr` finds the rows whose patterns match
 	// a request, the most specific first. For an index "by_url", the methods are
-	// MatchByURL, PeekByURL and PeekAllByURL. Any `fields` of the index must
-	// match exactly. The matching rows are ranked by host, then by path, and then
-	// by address range.
-	//
-	// Writing a row with an invalid pattern returns an error. If another client
-	// stores such a row, nodes reject it.
+	// MatchByURL, PeekByURL and PeekAllByURL. See docs/reference/encodings.md.
 	//
 	// Default: none.
 	// If you change it: each node rechecks its stored values at its next start
-	// (REFOLD), because it must look for invalid patterns. The same happens if
-	// you add or remove an index that has this option.
+	// (REFOLD). The same happens if you add or remove an index that has this
+	// option.
 	Host string `protobuf:"bytes,4,opt,name=host,proto3" json:"host,omitempty"`
-	// The name of a string field that holds a URL path prefix. The index finds
-	// the rows whose prefixes match a request's path, the longest first.
-	//
-	// A prefix matches whole segments, so "/api" matches "/api/v1" but not
-	// "/apis". An empty prefix means "/", which matches every path. To match one
-	// path exactly, put an equals sign before it: "=/api" matches only "/api".
+	// The name of a string field that holds a URL path prefix, such as "/api", or
+	// an exact path, such as "=/api". A prefix matches whole segments.
 	//
 	// Default: none.
 	// If you change it: each node rechecks its stored values at its next start
-	// (REFOLD), because it must look for invalid paths. The same happens if you
-	// add or remove an index that has this option.
+	// (REFOLD). The same happens if you add or remove an index that has this
+	// option.
 	Path string `protobuf:"bytes,5,opt,name=path,proto3" json:"path,omitempty"`
 	// The name of a string field that holds an IP range, such as "10.0.0.0/8", or
-	// a single address. The index finds the rows whose ranges contain a given
-	// address, the narrowest first.
+	// a single address.
 	//
 	// Default: none.
 	// If you change it: each node rechecks its stored values at its next start
-	// (REFOLD), because it must look for invalid ranges. The same happens if you
-	// add or remove an index that has this option.
+	// (REFOLD). The same happens if you add or remove an index that has this
+	// option.
 	Cidr string `protobuf:"bytes,6,opt,name=cidr,proto3" json:"cidr,omitempty"`
 	// Makes a wildcard in the index's `host` field match exactly one label, as in
-	// a TLS certificate or a Kubernetes Ingress. "*.example.com" then matches
-	// "a.example.com", but not "a.b.example.com". The pattern "*" alone still
-	// matches every host.
+	// a TLS certificate. "*.example.com" then does not match "a.b.example.com".
+	// The pattern "*" alone still matches every host.
 	//
 	// Default: false, so a wildcard matches one or more labels.
-	// If you change it: stored data is not affected (SAFE), because the option
-	// changes only how lookups match.
+	// If you change it: stored data is not affected (SAFE).
 	OneLabel bool `protobuf:"varint,7,opt,name=one_label,json=oneLabel,proto3" json:"one_label,omitempty"`
-	// The name of a field by which the index's List method sorts its rows, in
-	// ascending order. For example, name a creation time, and pass fold.Reverse
-	// to list the newest rows first. If the index has no `fields`, it lists the
-	// whole table in this order.
+	// The name of a field by which the index sorts its rows, in ascending order.
+	// If the index has no `fields`, it lists the whole table in this order.
 	//
 	//   - Rows with the same value are listed in key order.
-	//   - If the field has presence, as an `optional` field does, the rows in
-	//     which it is unset come first.
+	//   - If the field has presence, the rows in which it is unset come first.
 	//   - Strings and bytes are sorted by their first 256 bytes only.
-	//   - If the field is in a repeated field or a map, a row is still listed
-	//     only once. It is sorted by the lowest value among its matching
-	//     elements.
+	//   - If the field is in a list or a map, a row is sorted by its lowest
+	//     matching element.
 	//
 	// The field can't be marked `debug_redact`, because page tokens contain its
 	// value.
@@ -1333,29 +1250,23 @@ func (x *Index) GetOrderBy() string {
 type Field struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// How the field's value is written into keys and index entries.
-	//
-	// An index must be able to hold any value of the field, which
-	// ENCODING_VERBATIM, ENCODING_UUID and ENCODING_ENUM_NAME can't. If you
-	// choose one of these, it applies only to keys, and indexes use the default
-	// encoding of the field's type.
+	// ENCODING_VERBATIM, ENCODING_UUID and ENCODING_ENUM_NAME apply only to keys.
 	//
 	// Default: the default encoding of the field's type.
 	// If you change it: if the field is part of the key, nodes refuse to open
 	// their existing stores (BREAKING). If it is only indexed, each node rebuilds
 	// the index at its next start (REINDEX).
 	Enc Encoding `protobuf:"varint,1,opt,name=enc,proto3,enum=fold.v1.Encoding" json:"enc,omitempty"`
-	// Marks a field in which a controller reports what it has observed, like the
-	// status of a Kubernetes object. `fold apply` and a table's Plan method leave
-	// such a field as it is in the bucket, and don't count it as a difference.
-	// They refuse input that sets the field. See docs/guides/controllers.md.
+	// Marks a field in which a controller reports what it has observed.
+	// `fold apply` and plans leave such a field as it is, and refuse input that
+	// sets it. See docs/guides/controllers.md.
 	//
 	// A status field may be in a nested message, but not inside a repeated field,
 	// a map or a oneof. It can't be part of the key, or be the table's `owner`
 	// field.
 	//
 	// Default: false.
-	// If you change it: stored data is not affected (SAFE), because only writers
-	// use the option.
+	// If you change it: stored data is not affected (SAFE).
 	Status        bool `protobuf:"varint,2,opt,name=status,proto3" json:"status,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1451,20 +1362,15 @@ var (
 
 // Extension fields to descriptorpb.MessageOptions.
 var (
-	// Declares a table whose rows hold this message.
-	//
-	// If you add a table, each node checks its stored values at its next start
-	// (REFOLD), because it may already hold keys that match the new table. If you
-	// remove a table, its rows stay in the store as keys that match no table
-	// (SAFE).
+	// Declares a table whose rows hold this message. Adding a table makes each
+	// node recheck its stored values (REFOLD). If you remove a table, its rows
+	// stay in the store (SAFE).
 	//
 	// optional fold.v1.Table table = 417305737;
 	E_Table = &file_fold_v1_options_proto_extTypes[1]
 	// Declares a stream whose records hold this message. See
-	// docs/streams/projections.md.
-	//
-	// Adding or removing the option does not affect stored data (SAFE). The
-	// message must stay able to decode the records that the stream already holds.
+	// docs/streams/projections.md. Adding or removing the option does not affect
+	// stored data (SAFE).
 	//
 	// optional fold.v1.Stream stream = 417305738;
 	E_Stream = &file_fold_v1_options_proto_extTypes[2]

@@ -355,8 +355,7 @@ func (Codec) EnumDescriptor() ([]byte, []int) {
 	return file_fold_v1_options_proto_rawDescGZIP(), []int{3}
 }
 
-// Bind selects whether the fields that make up a row's key are also stored in
-// its value.
+// Bind selects whether a value repeats the fields of its key.
 type Bind int32
 
 const (
@@ -529,7 +528,7 @@ type File struct {
 	// [A-Za-z0-9_-]+. A program opens the NATS bucket of this name, unless it
 	// sets `Config.BucketName`.
 	//
-	// Default: none. Each table must then name its own bucket.
+	// Default: none.
 	// If you change it: if a table uses this default, nodes refuse to open their
 	// existing stores (BREAKING).
 	Bucket string `protobuf:"bytes,1,opt,name=bucket,proto3" json:"bucket,omitempty"`
@@ -600,8 +599,7 @@ func (x *File) GetKeys() Keys {
 	return Keys_KEYS_UNSPECIFIED
 }
 
-// Table declares one table: which keys of the bucket are its rows, and how
-// their values are read.
+// Table declares which keys of the bucket are a table's rows.
 type Table struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The pattern of the table's keys, such as "route.{tenant}.{domain}". Each
@@ -618,8 +616,7 @@ type Table struct {
 	// message has no field for a variable, the variable needs a `part` that gives
 	// its type.
 	//
-	// Default: each variable has the type of its field, and that type's default
-	// encoding.
+	// Default: none.
 	// If you change it: if a variable that existed only in the key gets a field,
 	// or the reverse, nodes refuse to open their existing stores (BREAKING).
 	Part []*Part `protobuf:"bytes,2,rep,name=part,proto3" json:"part,omitempty"`
@@ -628,10 +625,9 @@ type Table struct {
 	// Default: the `bucket` of the file's option.
 	// If you change it: nodes refuse to open their existing stores (BREAKING).
 	Bucket string `protobuf:"bytes,3,opt,name=bucket,proto3" json:"bucket,omitempty"`
-	// The format in which writers encode the table's values. Readers accept this
-	// codec and those in also_read.
+	// The format of the table's values.
 	//
-	// Default: CODEC_PROTO, which is binary protobuf.
+	// Default: CODEC_PROTO.
 	// If you change it: each node rechecks its stored values at its next start
 	// (REFOLD). Nodes reject the values in the previous codec, unless you list it
 	// in also_read.
@@ -672,7 +668,7 @@ type Table struct {
 	// The maximum size of an encoded value, in bytes. Writers refuse a larger
 	// value, and nodes reject it.
 	//
-	// Default: 0, which means that the table has no limit of its own.
+	// Default: 0, for no limit.
 	// If you change it: each node rechecks its stored values at its next start
 	// (REFOLD).
 	MaxValueBytes uint32 `protobuf:"varint,10,opt,name=max_value_bytes,json=maxValueBytes,proto3" json:"max_value_bytes,omitempty"`
@@ -691,8 +687,7 @@ type Table struct {
 	// `value` first, and then these in order. CODEC_RAW accepts nearly any value,
 	// so list it last.
 	//
-	// Default: none. Readers use only the codec in `value`, whatever the header
-	// says.
+	// Default: none, so readers ignore the header.
 	// If you change it: each node rechecks its stored values at its next start
 	// (REFOLD).
 	AlsoRead []Codec `protobuf:"varint,12,rep,packed,name=also_read,json=alsoRead,proto3,enum=fold.v1.Codec" json:"also_read,omitempty"`
@@ -725,14 +720,14 @@ type Table struct {
 	// one file that name the same stream form one projection. See
 	// docs/streams/projections.md.
 	//
-	// Default: none, so the rows come from a bucket.
+	// Default: none.
 	// If you change it: nodes refuse to open their existing stores (BREAKING).
 	From string `protobuf:"bytes,20,opt,name=from,proto3" json:"from,omitempty"`
 	// Ties each row to the process that wrote it. Name a string field, which will
 	// hold the ID of the writer's session. When the session ends, its rows are
 	// deleted. See docs/guides/sessions.md.
 	//
-	// Default: none, so a row stays until someone deletes it.
+	// Default: none.
 	// If you change it: stored data is not affected (SAFE).
 	Owner         string `protobuf:"bytes,21,opt,name=owner,proto3" json:"owner,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -892,9 +887,8 @@ func (x *Table) GetOwner() string {
 // the records that the stream already holds.
 type Stream struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The name by which a table's `from` option refers to the stream. It must
-	// match `[A-Za-z][A-Za-z0-9_-]*`. It is not the stream's address on the
-	// server, which your program supplies.
+	// The name by which a table's `from` option refers to the stream. It is not
+	// the stream's address on the server, which your program supplies.
 	//
 	// Default: none. The option is required.
 	// If you change it: nodes refuse to open their existing stores (BREAKING).
@@ -986,7 +980,7 @@ func (x *Stream) GetGoName() string {
 // Part sets the type or the encoding of one variable in a table's key pattern.
 type Part struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The variable's name, as the key pattern spells it between braces.
+	// The variable's name in the key pattern.
 	//
 	// Default: none. The option is required.
 	// If you change it: stored data is not affected (SAFE), provided that you
@@ -1353,8 +1347,7 @@ var file_fold_v1_options_proto_extTypes = []protoimpl.ExtensionInfo{
 
 // Extension fields to descriptorpb.FileOptions.
 var (
-	// Defaults for the tables of this file. A setting on a table overrides the
-	// file's.
+	// Sets defaults for the tables of this file.
 	//
 	// optional fold.v1.File file = 417305737;
 	E_File = &file_fold_v1_options_proto_extTypes[0]

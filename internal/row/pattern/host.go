@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"net/netip"
+	"strconv"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -11,7 +12,32 @@ import (
 	"golang.org/x/net/idna"
 )
 
-var errHost = errors.New(`not a host pattern: write a name or an IP address without a port, "*." and a name, or "*"`)
+const hostAdvice = `write a name or an IP address without a port, "*." and a name, or "*"`
+
+var errHost = errors.New("not a host pattern: " + hostAdvice)
+
+// hostCharError is the error for a pattern with a character that no name can have.
+type hostCharError rune
+
+func (e hostCharError) Error() string {
+	return "not a host pattern: a name can't contain " + strconv.QuoteRune(rune(e)) + "; " + hostAdvice
+}
+
+// explainHost returns the error for an invalid pattern, which names its first bad character if it has one. It is for
+// keys only: the field of an index may be a secret.
+func explainHost(pattern string) error {
+	name := strings.TrimPrefix(pattern, "*.")
+	if strings.HasPrefix(name, "[") || strings.Count(name, ":") > 1 && !strings.Contains(name, "/") {
+		return errHost // it is meant as an IPv6 address
+	}
+	for _, r := range name {
+		isBadASCII := r < utf8.RuneSelf && r != '.' && inLabel[r] == 0
+		if isBadASCII || unicode.IsSpace(r) {
+			return hostCharError(r)
+		}
+	}
+	return errHost
+}
 
 // CanonicalHost returns the one spelling of all host patterns that have the same token: in lower case and punycode, without
 // a final dot, and an address as package netip prints it. It does not allocate if the pattern is canonical.
@@ -19,7 +45,7 @@ func CanonicalHost(pattern string) (string, error) {
 	token, err := AppendHost(make([]byte, 0, maxHost+1), pattern)
 	switch {
 	case err != nil:
-		return "", err
+		return "", explainHost(pattern)
 	case len(token) == 0:
 		return "*", nil
 	case token[0] == '[':

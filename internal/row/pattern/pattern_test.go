@@ -67,6 +67,21 @@ func TestEachTokenHasOneSpelling(t *testing.T) {
 	}
 }
 
+func TestInvalidHostNamesItsBadCharacter(t *testing.T) {
+	for host, char := range map[string]string{
+		"shop example": `' '`, "shop:80": `':'`, "https://shop:80": `':'`, "*.a.*.b": `'*'`, "bücher!.de": `'!'`,
+		"shop\u00a0.de": `'\u00a0'`, "a..b": "", "192.0.2.999": "", "2001:db8::g": "", "[::1]:80": "",
+	} {
+		want := errHost.Error()
+		if char != "" {
+			want = "not a host pattern: a name can't contain " + char + "; " + hostAdvice
+		}
+		if _, err := CanonicalHost(host); err == nil || err.Error() != want {
+			t.Errorf("%q: got %v, want %s", host, err, want)
+		}
+	}
+}
+
 func TestCheckLiteralPath(t *testing.T) {
 	for want, paths := range map[error][]string{
 		nil:          {"", "/a b", "/100%", "/5%off", "/pages/[post-id].js", "/v1/a:get", "=/~me/ü"},

@@ -17,7 +17,7 @@ func TestGoDocShowsTheEverydayMethods(t *testing.T) {
 		},
 		"./examples/routes/gen/routes/v1/routesv1fold": {
 			"RouteTable":  "Get GetRow Peek List Range Count Watch Reconcile At",
-			"RouteWriter": "Put Create Update Mutate Delete PutIn DeleteIn Plan",
+			"RouteWriter": "Put Create Update Mutate Delete PutIn CreateIn UpdateIn DeleteIn Plan",
 		},
 	} {
 		page, err := goTool("doc", "-all", dir)

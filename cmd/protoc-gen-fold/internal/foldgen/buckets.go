@@ -87,7 +87,8 @@ func emitBucket(g *jen.Group, bucket string, tables []*table, taken nameSet) str
 	for _, t := range tables {
 		e, both := &emitter{table: t}, taken.free(t.GoName+"ReadWriter")
 		types = append(types,
-			jen.Comment(fmt.Sprintf("// %s reads this node's rows and writes to the bucket. A write returns once this node reads it.", both)),
+			jen.Comment(fmt.Sprintf("// %s reads this node's rows and writes to the bucket.", both)),
+			jen.Comment("// A write returns once reads on this node see it."),
 			jen.Comment(fmt.Sprintf("// It has the methods of [%s] and [%s]. To get one:", e.name("*Table"), e.name("*Writer"))),
 			jen.Comment("//"),
 			jen.Comment(fmt.Sprintf("//\tdb, err := fold.Open(ctx, nc, dir, %s.%s)", t.file.packageName, variable)),

@@ -29,7 +29,7 @@ func (e *emitter) types(g *jen.Group) {
 	g.Add(e.id("*Table")).Struct(jen.Op("*").Add(e.keyedValue(e.tableType())))
 	if e.From == "" {
 		e.describe(g, "*Writer writes rows to the bucket. It is safe for concurrent use.",
-			"After fold.Open, Tables.* has its methods, and a write returns once this node reads it.")
+			"After fold.Open, Tables.* has its methods, and a write returns once reads on this node see it.")
 		g.Add(e.id("*Writer")).Struct(jen.Op("*").Add(e.keyedValue(e.writerType())))
 	}
 
@@ -168,7 +168,7 @@ func (e *emitter) hookFunc(field, arg string, argType *jen.Statement) {
 
 // parseEntry writes the function that parses an entry of the bucket.
 func (e *emitter) parseEntry() {
-	e.doc("Parse* parses one entry of the bucket. It needs no fold.")
+	e.doc("Parse* parses one entry of the bucket. It needs no running node.")
 	e.Func().Add(e.id("Parse*")).Params(jen.Id("r").Add(fold("RawEntry"))).Params(e.id("*Event"), jen.Op("*").Add(fold("Rejection"))).
 		Add(oneLine(jen.Return(e.id("*Desc").Dot("Parse").Call(jen.Id("r")))))
 }

@@ -22,7 +22,8 @@ type (
 	RingTables struct {
 		Origin OriginReadWriter
 	}
-	// OriginReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// OriginReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [OriginTable] and [OriginWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, ringv1fold.Ring)

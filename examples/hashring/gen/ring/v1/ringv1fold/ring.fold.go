@@ -23,7 +23,7 @@ type (
 		*runtime.Table[OriginKey, *ringv1.Origin]
 	}
 	// OriginWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Origin has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Origin has its methods, and a write returns once reads on this node see it.
 	OriginWriter struct {
 		*runtime.Writer[OriginKey, *ringv1.Origin]
 	}
@@ -91,7 +91,9 @@ func (t OriginTable) GetRow(ctx context.Context, key OriginKey) (OriginRow, bool
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(OriginDesc), and on a table from At.
 func (t OriginTable) Peek(key OriginKey) (*ringv1.Origin, bool) { return t.Table.Peek(key) }
 
@@ -166,6 +168,16 @@ func (w OriginWriter) Delete(ctx context.Context, key OriginKey, opts ...runtime
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w OriginWriter) PutIn(batch *runtime.Batch, row *ringv1.Origin) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w OriginWriter) CreateIn(batch *runtime.Batch, row *ringv1.Origin) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w OriginWriter) UpdateIn(batch *runtime.Batch, row *ringv1.Origin, rev OriginRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w OriginWriter) DeleteIn(batch *runtime.Batch, key OriginKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -188,7 +200,7 @@ func NewOriginWriter(b runtime.Bucket, opts ...runtime.WriterOption) OriginWrite
 	return OriginWriter{runtime.NewWriter(b, OriginDesc, opts...)}
 }
 
-// ParseOrigin parses one entry of the bucket. It needs no fold.
+// ParseOrigin parses one entry of the bucket. It needs no running node.
 func ParseOrigin(r runtime.RawEntry) (OriginEvent, *runtime.Rejection) { return OriginDesc.Parse(r) }
 
 // WithOriginHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.

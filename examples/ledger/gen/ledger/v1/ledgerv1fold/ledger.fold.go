@@ -149,7 +149,9 @@ func (t AccountTable) GetRow(ctx context.Context, key AccountKey) (AccountRow, b
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(AccountDesc), and on a table from At.
 func (t AccountTable) Peek(key AccountKey) (*ledgerv1.Account, bool) { return t.Table.Peek(key) }
 
@@ -192,7 +194,7 @@ func (t AccountTable) Reconcile(ctx context.Context, f func(ctx context.Context,
 // At returns the table as of a snapshot. It is valid until the snapshot is closed.
 func (t AccountTable) At(s *runtime.Snapshot) AccountTable { return AccountTable{t.Table.At(s)} }
 
-// ParseAccount parses one entry of the bucket. It needs no fold.
+// ParseAccount parses one entry of the bucket. It needs no running node.
 func ParseAccount(r runtime.RawEntry) (AccountEvent, *runtime.Rejection) { return AccountDesc.Parse(r) }
 
 // WithAccountHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -248,7 +250,9 @@ func (t ReceiptTable) GetRow(ctx context.Context, key ReceiptKey) (ReceiptRow, b
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(ReceiptDesc), and on a table from At.
 func (t ReceiptTable) Peek(key ReceiptKey) (*ledgerv1.Receipt, bool) { return t.Table.Peek(key) }
 
@@ -291,7 +295,7 @@ func (t ReceiptTable) Reconcile(ctx context.Context, f func(ctx context.Context,
 // At returns the table as of a snapshot. It is valid until the snapshot is closed.
 func (t ReceiptTable) At(s *runtime.Snapshot) ReceiptTable { return ReceiptTable{t.Table.At(s)} }
 
-// ParseReceipt parses one entry of the bucket. It needs no fold.
+// ParseReceipt parses one entry of the bucket. It needs no running node.
 func ParseReceipt(r runtime.RawEntry) (ReceiptEvent, *runtime.Rejection) { return ReceiptDesc.Parse(r) }
 
 // WithReceiptHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.

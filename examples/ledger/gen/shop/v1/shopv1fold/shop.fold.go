@@ -149,7 +149,9 @@ func (t MailTable) GetRow(ctx context.Context, key MailKey) (MailRow, bool, erro
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(MailDesc), and on a table from At.
 func (t MailTable) Peek(key MailKey) (*shopv1.Mail, bool) { return t.Table.Peek(key) }
 
@@ -192,7 +194,7 @@ func (t MailTable) Reconcile(ctx context.Context, f func(ctx context.Context, ke
 // At returns the table as of a snapshot. It is valid until the snapshot is closed.
 func (t MailTable) At(s *runtime.Snapshot) MailTable { return MailTable{t.Table.At(s)} }
 
-// ParseMail parses one entry of the bucket. It needs no fold.
+// ParseMail parses one entry of the bucket. It needs no running node.
 func ParseMail(r runtime.RawEntry) (MailEvent, *runtime.Rejection) { return MailDesc.Parse(r) }
 
 // WithMailHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -248,7 +250,9 @@ func (t RequestTable) GetRow(ctx context.Context, key RequestKey) (RequestRow, b
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(RequestDesc), and on a table from At.
 func (t RequestTable) Peek(key RequestKey) (*shopv1.Request, bool) { return t.Table.Peek(key) }
 
@@ -291,7 +295,7 @@ func (t RequestTable) Reconcile(ctx context.Context, f func(ctx context.Context,
 // At returns the table as of a snapshot. It is valid until the snapshot is closed.
 func (t RequestTable) At(s *runtime.Snapshot) RequestTable { return RequestTable{t.Table.At(s)} }
 
-// ParseRequest parses one entry of the bucket. It needs no fold.
+// ParseRequest parses one entry of the bucket. It needs no running node.
 func ParseRequest(r runtime.RawEntry) (RequestEvent, *runtime.Rejection) { return RequestDesc.Parse(r) }
 
 // WithRequestHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.

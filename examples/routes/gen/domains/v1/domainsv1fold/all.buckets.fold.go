@@ -29,7 +29,8 @@ type (
 	CertsTables struct {
 		Cert CertReadWriter
 	}
-	// CertReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// CertReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [CertTable] and [CertWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, domainsv1fold.Certs)
@@ -52,7 +53,8 @@ type (
 	EdgeTables struct {
 		Domain DomainReadWriter
 	}
-	// DomainReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// DomainReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [DomainTable] and [DomainWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, domainsv1fold.Edge)

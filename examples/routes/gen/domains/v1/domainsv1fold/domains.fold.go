@@ -23,7 +23,7 @@ type (
 		*runtime.Table[DomainKey, *domainsv1.Domain]
 	}
 	// DomainWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Domain has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Domain has its methods, and a write returns once reads on this node see it.
 	DomainWriter struct {
 		*runtime.Writer[DomainKey, *domainsv1.Domain]
 	}
@@ -61,7 +61,7 @@ type (
 		*runtime.Table[CertKey, *domainsv1.Cert]
 	}
 	// CertWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Cert has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Cert has its methods, and a write returns once reads on this node see it.
 	CertWriter struct {
 		*runtime.Writer[CertKey, *domainsv1.Cert]
 	}
@@ -129,7 +129,9 @@ func (t DomainTable) GetRow(ctx context.Context, key DomainKey) (DomainRow, bool
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(DomainDesc), and on a table from At.
 func (t DomainTable) Peek(key DomainKey) (*domainsv1.Domain, bool) { return t.Table.Peek(key) }
 
@@ -222,6 +224,16 @@ func (w DomainWriter) Delete(ctx context.Context, key DomainKey, opts ...runtime
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w DomainWriter) PutIn(batch *runtime.Batch, row *domainsv1.Domain) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w DomainWriter) CreateIn(batch *runtime.Batch, row *domainsv1.Domain) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w DomainWriter) UpdateIn(batch *runtime.Batch, row *domainsv1.Domain, rev DomainRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w DomainWriter) DeleteIn(batch *runtime.Batch, key DomainKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -244,7 +256,7 @@ func NewDomainWriter(b runtime.Bucket, opts ...runtime.WriterOption) DomainWrite
 	return DomainWriter{runtime.NewWriter(b, DomainDesc, opts...)}
 }
 
-// ParseDomain parses one entry of the bucket. It needs no fold.
+// ParseDomain parses one entry of the bucket. It needs no running node.
 func ParseDomain(r runtime.RawEntry) (DomainEvent, *runtime.Rejection) { return DomainDesc.Parse(r) }
 
 // WithDomainHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -300,7 +312,9 @@ func (t CertTable) GetRow(ctx context.Context, key CertKey) (CertRow, bool, erro
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(CertDesc), and on a table from At.
 func (t CertTable) Peek(key CertKey) (*domainsv1.Cert, bool) { return t.Table.Peek(key) }
 
@@ -393,6 +407,16 @@ func (w CertWriter) Delete(ctx context.Context, key CertKey, opts ...runtime.Del
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w CertWriter) PutIn(batch *runtime.Batch, row *domainsv1.Cert) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w CertWriter) CreateIn(batch *runtime.Batch, row *domainsv1.Cert) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w CertWriter) UpdateIn(batch *runtime.Batch, row *domainsv1.Cert, rev CertRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w CertWriter) DeleteIn(batch *runtime.Batch, key CertKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -415,7 +439,7 @@ func NewCertWriter(b runtime.Bucket, opts ...runtime.WriterOption) CertWriter {
 	return CertWriter{runtime.NewWriter(b, CertDesc, opts...)}
 }
 
-// ParseCert parses one entry of the bucket. It needs no fold.
+// ParseCert parses one entry of the bucket. It needs no running node.
 func ParseCert(r runtime.RawEntry) (CertEvent, *runtime.Rejection) { return CertDesc.Parse(r) }
 
 // WithCertHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.

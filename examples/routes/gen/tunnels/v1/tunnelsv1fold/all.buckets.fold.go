@@ -29,7 +29,8 @@ type (
 	PolicyTables struct {
 		Rule RuleReadWriter
 	}
-	// RuleReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// RuleReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [RuleTable] and [RuleWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, tunnelsv1fold.Policy)
@@ -52,7 +53,8 @@ type (
 	TunnelsTables struct {
 		Tunnel TunnelReadWriter
 	}
-	// TunnelReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// TunnelReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [TunnelTable] and [TunnelWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, tunnelsv1fold.Tunnels)

@@ -23,7 +23,7 @@ type (
 		*runtime.Table[RuleKey, *tunnelsv1.Rule]
 	}
 	// RuleWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Rule has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Rule has its methods, and a write returns once reads on this node see it.
 	RuleWriter struct {
 		*runtime.Writer[RuleKey, *tunnelsv1.Rule]
 	}
@@ -61,7 +61,7 @@ type (
 		*runtime.Table[TunnelKey, *tunnelsv1.Tunnel]
 	}
 	// TunnelWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Tunnel has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Tunnel has its methods, and a write returns once reads on this node see it.
 	TunnelWriter struct {
 		*runtime.Writer[TunnelKey, *tunnelsv1.Tunnel]
 	}
@@ -132,7 +132,9 @@ func (t RuleTable) GetRow(ctx context.Context, key RuleKey) (RuleRow, bool, erro
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(RuleDesc), and on a table from At.
 func (t RuleTable) Peek(key RuleKey) (*tunnelsv1.Rule, bool) { return t.Table.Peek(key) }
 
@@ -227,6 +229,16 @@ func (w RuleWriter) Delete(ctx context.Context, key RuleKey, opts ...runtime.Del
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w RuleWriter) PutIn(batch *runtime.Batch, row *tunnelsv1.Rule) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w RuleWriter) CreateIn(batch *runtime.Batch, row *tunnelsv1.Rule) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w RuleWriter) UpdateIn(batch *runtime.Batch, row *tunnelsv1.Rule, rev RuleRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w RuleWriter) DeleteIn(batch *runtime.Batch, key RuleKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -249,7 +261,7 @@ func NewRuleWriter(b runtime.Bucket, opts ...runtime.WriterOption) RuleWriter {
 	return RuleWriter{runtime.NewWriter(b, RuleDesc, opts...)}
 }
 
-// ParseRule parses one entry of the bucket. It needs no fold.
+// ParseRule parses one entry of the bucket. It needs no running node.
 func ParseRule(r runtime.RawEntry) (RuleEvent, *runtime.Rejection) { return RuleDesc.Parse(r) }
 
 // WithRuleHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -310,7 +322,9 @@ func (t TunnelTable) GetRow(ctx context.Context, key TunnelKey) (TunnelRow, bool
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(TunnelDesc), and on a table from At.
 func (t TunnelTable) Peek(key TunnelKey) (*tunnelsv1.Tunnel, bool) { return t.Table.Peek(key) }
 
@@ -385,6 +399,16 @@ func (w TunnelWriter) Delete(ctx context.Context, key TunnelKey, opts ...runtime
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w TunnelWriter) PutIn(batch *runtime.Batch, row *tunnelsv1.Tunnel) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w TunnelWriter) CreateIn(batch *runtime.Batch, row *tunnelsv1.Tunnel) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w TunnelWriter) UpdateIn(batch *runtime.Batch, row *tunnelsv1.Tunnel, rev TunnelRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w TunnelWriter) DeleteIn(batch *runtime.Batch, key TunnelKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -407,7 +431,7 @@ func NewTunnelWriter(b runtime.Bucket, opts ...runtime.WriterOption) TunnelWrite
 	return TunnelWriter{runtime.NewWriter(b, TunnelDesc, opts...)}
 }
 
-// ParseTunnel parses one entry of the bucket. It needs no fold.
+// ParseTunnel parses one entry of the bucket. It needs no running node.
 func ParseTunnel(r runtime.RawEntry) (TunnelEvent, *runtime.Rejection) { return TunnelDesc.Parse(r) }
 
 // WithTunnelHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.

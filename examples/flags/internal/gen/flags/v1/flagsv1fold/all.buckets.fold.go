@@ -22,7 +22,8 @@ type (
 	FlagsTables struct {
 		Flag FlagReadWriter
 	}
-	// FlagReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// FlagReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [FlagTable] and [FlagWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, flagsv1fold.Flags)

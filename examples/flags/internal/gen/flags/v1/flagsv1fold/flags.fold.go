@@ -23,7 +23,7 @@ type (
 		*runtime.Table[FlagKey, *flagsv1.Flag]
 	}
 	// FlagWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Flag has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Flag has its methods, and a write returns once reads on this node see it.
 	FlagWriter struct {
 		*runtime.Writer[FlagKey, *flagsv1.Flag]
 	}
@@ -88,7 +88,9 @@ func (t FlagTable) GetRow(ctx context.Context, key FlagKey) (FlagRow, bool, erro
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(FlagDesc), and on a table from At.
 func (t FlagTable) Peek(key FlagKey) (*flagsv1.Flag, bool) { return t.Table.Peek(key) }
 
@@ -163,6 +165,14 @@ func (w FlagWriter) Delete(ctx context.Context, key FlagKey, opts ...runtime.Del
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w FlagWriter) PutIn(batch *runtime.Batch, row *flagsv1.Flag) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w FlagWriter) CreateIn(batch *runtime.Batch, row *flagsv1.Flag) { w.Writer.CreateIn(batch, row) }
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w FlagWriter) UpdateIn(batch *runtime.Batch, row *flagsv1.Flag, rev FlagRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w FlagWriter) DeleteIn(batch *runtime.Batch, key FlagKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -185,7 +195,7 @@ func NewFlagWriter(b runtime.Bucket, opts ...runtime.WriterOption) FlagWriter {
 	return FlagWriter{runtime.NewWriter(b, FlagDesc, opts...)}
 }
 
-// ParseFlag parses one entry of the bucket. It needs no fold.
+// ParseFlag parses one entry of the bucket. It needs no running node.
 func ParseFlag(r runtime.RawEntry) (FlagEvent, *runtime.Rejection) { return FlagDesc.Parse(r) }
 
 // WithFlagHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.

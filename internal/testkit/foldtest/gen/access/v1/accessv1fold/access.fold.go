@@ -23,7 +23,7 @@ type (
 		*runtime.Table[CredentialKey, *accessv1.Credential]
 	}
 	// CredentialWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Credential has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Credential has its methods, and a write returns once reads on this node see it.
 	CredentialWriter struct {
 		*runtime.Writer[CredentialKey, *accessv1.Credential]
 	}
@@ -88,7 +88,9 @@ func (t CredentialTable) GetRow(ctx context.Context, key CredentialKey) (Credent
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(CredentialDesc), and on a table from At.
 func (t CredentialTable) Peek(key CredentialKey) (*accessv1.Credential, bool) {
 	return t.Table.Peek(key)
@@ -169,6 +171,16 @@ func (w CredentialWriter) PutIn(batch *runtime.Batch, row *accessv1.Credential) 
 	w.Writer.PutIn(batch, row)
 }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w CredentialWriter) CreateIn(batch *runtime.Batch, row *accessv1.Credential) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w CredentialWriter) UpdateIn(batch *runtime.Batch, row *accessv1.Credential, rev CredentialRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w CredentialWriter) DeleteIn(batch *runtime.Batch, key CredentialKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -191,7 +203,7 @@ func NewCredentialWriter(b runtime.Bucket, opts ...runtime.WriterOption) Credent
 	return CredentialWriter{runtime.NewWriter(b, CredentialDesc, opts...)}
 }
 
-// ParseCredential parses one entry of the bucket. It needs no fold.
+// ParseCredential parses one entry of the bucket. It needs no running node.
 func ParseCredential(r runtime.RawEntry) (CredentialEvent, *runtime.Rejection) {
 	return CredentialDesc.Parse(r)
 }

@@ -22,7 +22,8 @@ type (
 	AccessTables struct {
 		Credential CredentialReadWriter
 	}
-	// CredentialReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// CredentialReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [CredentialTable] and [CredentialWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, accessv1fold.Access)

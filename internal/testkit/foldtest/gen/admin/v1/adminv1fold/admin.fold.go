@@ -22,7 +22,7 @@ type (
 		*runtime.Table[TenantKey, *adminv1.Tenant]
 	}
 	// TenantWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Tenant has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Tenant has its methods, and a write returns once reads on this node see it.
 	TenantWriter struct {
 		*runtime.Writer[TenantKey, *adminv1.Tenant]
 	}
@@ -59,7 +59,7 @@ type (
 		*runtime.Table[AppKey, *adminv1.App]
 	}
 	// AppWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.App has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.App has its methods, and a write returns once reads on this node see it.
 	AppWriter struct {
 		*runtime.Writer[AppKey, *adminv1.App]
 	}
@@ -127,7 +127,9 @@ func (t TenantTable) GetRow(ctx context.Context, key TenantKey) (TenantRow, bool
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(TenantDesc), and on a table from At.
 func (t TenantTable) Peek(key TenantKey) (*adminv1.Tenant, bool) { return t.Table.Peek(key) }
 
@@ -202,6 +204,16 @@ func (w TenantWriter) Delete(ctx context.Context, key TenantKey, opts ...runtime
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w TenantWriter) PutIn(batch *runtime.Batch, row *adminv1.Tenant) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w TenantWriter) CreateIn(batch *runtime.Batch, row *adminv1.Tenant) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w TenantWriter) UpdateIn(batch *runtime.Batch, row *adminv1.Tenant, rev TenantRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w TenantWriter) DeleteIn(batch *runtime.Batch, key TenantKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -224,7 +236,7 @@ func NewTenantWriter(b runtime.Bucket, opts ...runtime.WriterOption) TenantWrite
 	return TenantWriter{runtime.NewWriter(b, TenantDesc, opts...)}
 }
 
-// ParseTenant parses one entry of the bucket. It needs no fold.
+// ParseTenant parses one entry of the bucket. It needs no running node.
 func ParseTenant(r runtime.RawEntry) (TenantEvent, *runtime.Rejection) { return TenantDesc.Parse(r) }
 
 // WithTenantHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -283,7 +295,9 @@ func (t AppTable) GetRow(ctx context.Context, key AppKey) (AppRow, bool, error) 
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(AppDesc), and on a table from At.
 func (t AppTable) Peek(key AppKey) (*adminv1.App, bool) { return t.Table.Peek(key) }
 
@@ -377,6 +391,14 @@ func (w AppWriter) Delete(ctx context.Context, key AppKey, opts ...runtime.Delet
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w AppWriter) PutIn(batch *runtime.Batch, row *adminv1.App) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w AppWriter) CreateIn(batch *runtime.Batch, row *adminv1.App) { w.Writer.CreateIn(batch, row) }
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w AppWriter) UpdateIn(batch *runtime.Batch, row *adminv1.App, rev AppRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w AppWriter) DeleteIn(batch *runtime.Batch, key AppKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -399,7 +421,7 @@ func NewAppWriter(b runtime.Bucket, opts ...runtime.WriterOption) AppWriter {
 	return AppWriter{runtime.NewWriter(b, AppDesc, opts...)}
 }
 
-// ParseApp parses one entry of the bucket. It needs no fold.
+// ParseApp parses one entry of the bucket. It needs no running node.
 func ParseApp(r runtime.RawEntry) (AppEvent, *runtime.Rejection) { return AppDesc.Parse(r) }
 
 // WithAppHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.

@@ -25,7 +25,8 @@ type (
 		Tenant TenantReadWriter
 		App    AppReadWriter
 	}
-	// TenantReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// TenantReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [TenantTable] and [TenantWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, adminv1fold.Admin)
@@ -34,7 +35,8 @@ type (
 		TenantTable
 		TenantWriter
 	}
-	// AppReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// AppReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [AppTable] and [AppWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, adminv1fold.Admin)

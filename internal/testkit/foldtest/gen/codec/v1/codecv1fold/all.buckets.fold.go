@@ -62,7 +62,8 @@ type (
 	FourTables struct {
 		StepFour StepFourReadWriter
 	}
-	// StepFourReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// StepFourReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [StepFourTable] and [StepFourWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, codecv1fold.Four)
@@ -85,7 +86,8 @@ type (
 	OneTables struct {
 		StepOne StepOneReadWriter
 	}
-	// StepOneReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// StepOneReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [StepOneTable] and [StepOneWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, codecv1fold.One)
@@ -132,7 +134,8 @@ type (
 		CheckedFilled CheckedFilledReadWriter
 		CheckedHalt   CheckedHaltReadWriter
 	}
-	// BinaryReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// BinaryReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [BinaryTable] and [BinaryWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, codecv1fold.Test)
@@ -141,7 +144,8 @@ type (
 		BinaryTable
 		BinaryWriter
 	}
-	// JsonReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// JsonReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [JsonTable] and [JsonWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, codecv1fold.Test)
@@ -150,7 +154,8 @@ type (
 		JsonTable
 		JsonWriter
 	}
-	// JsonFilledReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// JsonFilledReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [JsonFilledTable] and [JsonFilledWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, codecv1fold.Test)
@@ -159,7 +164,8 @@ type (
 		JsonFilledTable
 		JsonFilledWriter
 	}
-	// SharedReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// SharedReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [SharedTable] and [SharedWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, codecv1fold.Test)
@@ -168,7 +174,8 @@ type (
 		SharedTable
 		SharedWriter
 	}
-	// RawBytesReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// RawBytesReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [RawBytesTable] and [RawBytesWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, codecv1fold.Test)
@@ -177,7 +184,8 @@ type (
 		RawBytesTable
 		RawBytesWriter
 	}
-	// RawTextReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// RawTextReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [RawTextTable] and [RawTextWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, codecv1fold.Test)
@@ -186,7 +194,8 @@ type (
 		RawTextTable
 		RawTextWriter
 	}
-	// RawOneReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// RawOneReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [RawOneTable] and [RawOneWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, codecv1fold.Test)
@@ -195,7 +204,8 @@ type (
 		RawOneTable
 		RawOneWriter
 	}
-	// AnyRawReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// AnyRawReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [AnyRawTable] and [AnyRawWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, codecv1fold.Test)
@@ -204,7 +214,8 @@ type (
 		AnyRawTable
 		AnyRawWriter
 	}
-	// AnyJsonReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// AnyJsonReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [AnyJsonTable] and [AnyJsonWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, codecv1fold.Test)
@@ -213,7 +224,8 @@ type (
 		AnyJsonTable
 		AnyJsonWriter
 	}
-	// AnyBinaryReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// AnyBinaryReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [AnyBinaryTable] and [AnyBinaryWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, codecv1fold.Test)
@@ -222,7 +234,8 @@ type (
 		AnyBinaryTable
 		AnyBinaryWriter
 	}
-	// CheckedReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// CheckedReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [CheckedTable] and [CheckedWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, codecv1fold.Test)
@@ -231,7 +244,8 @@ type (
 		CheckedTable
 		CheckedWriter
 	}
-	// CheckedFilledReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// CheckedFilledReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [CheckedFilledTable] and [CheckedFilledWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, codecv1fold.Test)
@@ -240,7 +254,8 @@ type (
 		CheckedFilledTable
 		CheckedFilledWriter
 	}
-	// CheckedHaltReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// CheckedHaltReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [CheckedHaltTable] and [CheckedHaltWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, codecv1fold.Test)
@@ -263,7 +278,8 @@ type (
 	ThreeTables struct {
 		StepThree StepThreeReadWriter
 	}
-	// StepThreeReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// StepThreeReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [StepThreeTable] and [StepThreeWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, codecv1fold.Three)
@@ -286,7 +302,8 @@ type (
 	TwoTables struct {
 		StepTwo StepTwoReadWriter
 	}
-	// StepTwoReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// StepTwoReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [StepTwoTable] and [StepTwoWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, codecv1fold.Two)

@@ -23,7 +23,7 @@ type (
 		*runtime.Table[BinaryKey, *codecv1.Binary]
 	}
 	// BinaryWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Binary has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Binary has its methods, and a write returns once reads on this node see it.
 	BinaryWriter struct {
 		*runtime.Writer[BinaryKey, *codecv1.Binary]
 	}
@@ -64,7 +64,7 @@ type (
 		*runtime.Table[JsonKey, *codecv1.Json]
 	}
 	// JsonWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Json has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Json has its methods, and a write returns once reads on this node see it.
 	JsonWriter struct {
 		*runtime.Writer[JsonKey, *codecv1.Json]
 	}
@@ -105,7 +105,7 @@ type (
 		*runtime.Table[JsonFilledKey, *codecv1.JsonFilled]
 	}
 	// JsonFilledWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.JsonFilled has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.JsonFilled has its methods, and a write returns once reads on this node see it.
 	JsonFilledWriter struct {
 		*runtime.Writer[JsonFilledKey, *codecv1.JsonFilled]
 	}
@@ -143,7 +143,7 @@ type (
 		*runtime.Table[SharedKey, *codecv1.Shared]
 	}
 	// SharedWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Shared has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Shared has its methods, and a write returns once reads on this node see it.
 	SharedWriter struct {
 		*runtime.Writer[SharedKey, *codecv1.Shared]
 	}
@@ -184,7 +184,7 @@ type (
 		*runtime.Table[RawBytesKey, *codecv1.RawBytes]
 	}
 	// RawBytesWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.RawBytes has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.RawBytes has its methods, and a write returns once reads on this node see it.
 	RawBytesWriter struct {
 		*runtime.Writer[RawBytesKey, *codecv1.RawBytes]
 	}
@@ -222,7 +222,7 @@ type (
 		*runtime.Table[RawTextKey, *codecv1.RawText]
 	}
 	// RawTextWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.RawText has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.RawText has its methods, and a write returns once reads on this node see it.
 	RawTextWriter struct {
 		*runtime.KeyedWriter[RawTextKey, *codecv1.RawText]
 	}
@@ -260,7 +260,7 @@ type (
 		*runtime.Table[RawOneKey, *codecv1.RawOne]
 	}
 	// RawOneWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.RawOne has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.RawOne has its methods, and a write returns once reads on this node see it.
 	RawOneWriter struct {
 		*runtime.Writer[RawOneKey, *codecv1.RawOne]
 	}
@@ -298,7 +298,7 @@ type (
 		*runtime.Table[AnyRawKey, *codecv1.AnyRaw]
 	}
 	// AnyRawWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.AnyRaw has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.AnyRaw has its methods, and a write returns once reads on this node see it.
 	AnyRawWriter struct {
 		*runtime.Writer[AnyRawKey, *codecv1.AnyRaw]
 	}
@@ -336,7 +336,7 @@ type (
 		*runtime.Table[AnyJsonKey, *codecv1.AnyJson]
 	}
 	// AnyJsonWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.AnyJson has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.AnyJson has its methods, and a write returns once reads on this node see it.
 	AnyJsonWriter struct {
 		*runtime.Writer[AnyJsonKey, *codecv1.AnyJson]
 	}
@@ -374,7 +374,7 @@ type (
 		*runtime.Table[AnyBinaryKey, *codecv1.AnyBinary]
 	}
 	// AnyBinaryWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.AnyBinary has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.AnyBinary has its methods, and a write returns once reads on this node see it.
 	AnyBinaryWriter struct {
 		*runtime.Writer[AnyBinaryKey, *codecv1.AnyBinary]
 	}
@@ -412,7 +412,7 @@ type (
 		*runtime.Table[CheckedKey, *codecv1.Checked]
 	}
 	// CheckedWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Checked has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Checked has its methods, and a write returns once reads on this node see it.
 	CheckedWriter struct {
 		*runtime.Writer[CheckedKey, *codecv1.Checked]
 	}
@@ -450,7 +450,7 @@ type (
 		*runtime.Table[CheckedFilledKey, *codecv1.CheckedFilled]
 	}
 	// CheckedFilledWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.CheckedFilled has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.CheckedFilled has its methods, and a write returns once reads on this node see it.
 	CheckedFilledWriter struct {
 		*runtime.Writer[CheckedFilledKey, *codecv1.CheckedFilled]
 	}
@@ -488,7 +488,7 @@ type (
 		*runtime.Table[CheckedHaltKey, *codecv1.CheckedHalt]
 	}
 	// CheckedHaltWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.CheckedHalt has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.CheckedHalt has its methods, and a write returns once reads on this node see it.
 	CheckedHaltWriter struct {
 		*runtime.Writer[CheckedHaltKey, *codecv1.CheckedHalt]
 	}
@@ -601,7 +601,9 @@ func (t BinaryTable) GetRow(ctx context.Context, key BinaryKey) (BinaryRow, bool
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(BinaryDesc), and on a table from At.
 func (t BinaryTable) Peek(key BinaryKey) (*codecv1.Binary, bool) { return t.Table.Peek(key) }
 
@@ -676,6 +678,16 @@ func (w BinaryWriter) Delete(ctx context.Context, key BinaryKey, opts ...runtime
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w BinaryWriter) PutIn(batch *runtime.Batch, row *codecv1.Binary) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w BinaryWriter) CreateIn(batch *runtime.Batch, row *codecv1.Binary) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w BinaryWriter) UpdateIn(batch *runtime.Batch, row *codecv1.Binary, rev BinaryRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w BinaryWriter) DeleteIn(batch *runtime.Batch, key BinaryKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -698,7 +710,7 @@ func NewBinaryWriter(b runtime.Bucket, opts ...runtime.WriterOption) BinaryWrite
 	return BinaryWriter{runtime.NewWriter(b, BinaryDesc, opts...)}
 }
 
-// ParseBinary parses one entry of the bucket. It needs no fold.
+// ParseBinary parses one entry of the bucket. It needs no running node.
 func ParseBinary(r runtime.RawEntry) (BinaryEvent, *runtime.Rejection) { return BinaryDesc.Parse(r) }
 
 // WithBinaryHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -757,7 +769,9 @@ func (t JsonTable) GetRow(ctx context.Context, key JsonKey) (JsonRow, bool, erro
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(JsonDesc), and on a table from At.
 func (t JsonTable) Peek(key JsonKey) (*codecv1.Json, bool) { return t.Table.Peek(key) }
 
@@ -832,6 +846,14 @@ func (w JsonWriter) Delete(ctx context.Context, key JsonKey, opts ...runtime.Del
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w JsonWriter) PutIn(batch *runtime.Batch, row *codecv1.Json) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w JsonWriter) CreateIn(batch *runtime.Batch, row *codecv1.Json) { w.Writer.CreateIn(batch, row) }
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w JsonWriter) UpdateIn(batch *runtime.Batch, row *codecv1.Json, rev JsonRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w JsonWriter) DeleteIn(batch *runtime.Batch, key JsonKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -854,7 +876,7 @@ func NewJsonWriter(b runtime.Bucket, opts ...runtime.WriterOption) JsonWriter {
 	return JsonWriter{runtime.NewWriter(b, JsonDesc, opts...)}
 }
 
-// ParseJson parses one entry of the bucket. It needs no fold.
+// ParseJson parses one entry of the bucket. It needs no running node.
 func ParseJson(r runtime.RawEntry) (JsonEvent, *runtime.Rejection) { return JsonDesc.Parse(r) }
 
 // WithJsonHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -914,7 +936,9 @@ func (t JsonFilledTable) GetRow(ctx context.Context, key JsonFilledKey) (JsonFil
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(JsonFilledDesc), and on a table from At.
 func (t JsonFilledTable) Peek(key JsonFilledKey) (*codecv1.JsonFilled, bool) {
 	return t.Table.Peek(key)
@@ -995,6 +1019,16 @@ func (w JsonFilledWriter) PutIn(batch *runtime.Batch, row *codecv1.JsonFilled) {
 	w.Writer.PutIn(batch, row)
 }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w JsonFilledWriter) CreateIn(batch *runtime.Batch, row *codecv1.JsonFilled) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w JsonFilledWriter) UpdateIn(batch *runtime.Batch, row *codecv1.JsonFilled, rev JsonFilledRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w JsonFilledWriter) DeleteIn(batch *runtime.Batch, key JsonFilledKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -1017,7 +1051,7 @@ func NewJsonFilledWriter(b runtime.Bucket, opts ...runtime.WriterOption) JsonFil
 	return JsonFilledWriter{runtime.NewWriter(b, JsonFilledDesc, opts...)}
 }
 
-// ParseJsonFilled parses one entry of the bucket. It needs no fold.
+// ParseJsonFilled parses one entry of the bucket. It needs no running node.
 func ParseJsonFilled(r runtime.RawEntry) (JsonFilledEvent, *runtime.Rejection) {
 	return JsonFilledDesc.Parse(r)
 }
@@ -1077,7 +1111,9 @@ func (t SharedTable) GetRow(ctx context.Context, key SharedKey) (SharedRow, bool
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(SharedDesc), and on a table from At.
 func (t SharedTable) Peek(key SharedKey) (*codecv1.Shared, bool) { return t.Table.Peek(key) }
 
@@ -1152,6 +1188,16 @@ func (w SharedWriter) Delete(ctx context.Context, key SharedKey, opts ...runtime
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w SharedWriter) PutIn(batch *runtime.Batch, row *codecv1.Shared) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w SharedWriter) CreateIn(batch *runtime.Batch, row *codecv1.Shared) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w SharedWriter) UpdateIn(batch *runtime.Batch, row *codecv1.Shared, rev SharedRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w SharedWriter) DeleteIn(batch *runtime.Batch, key SharedKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -1174,7 +1220,7 @@ func NewSharedWriter(b runtime.Bucket, opts ...runtime.WriterOption) SharedWrite
 	return SharedWriter{runtime.NewWriter(b, SharedDesc, opts...)}
 }
 
-// ParseShared parses one entry of the bucket. It needs no fold.
+// ParseShared parses one entry of the bucket. It needs no running node.
 func ParseShared(r runtime.RawEntry) (SharedEvent, *runtime.Rejection) { return SharedDesc.Parse(r) }
 
 // WithSharedHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -1233,7 +1279,9 @@ func (t RawBytesTable) GetRow(ctx context.Context, key RawBytesKey) (RawBytesRow
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(RawBytesDesc), and on a table from At.
 func (t RawBytesTable) Peek(key RawBytesKey) (*codecv1.RawBytes, bool) { return t.Table.Peek(key) }
 
@@ -1310,6 +1358,16 @@ func (w RawBytesWriter) PutIn(batch *runtime.Batch, row *codecv1.RawBytes) {
 	w.Writer.PutIn(batch, row)
 }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w RawBytesWriter) CreateIn(batch *runtime.Batch, row *codecv1.RawBytes) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w RawBytesWriter) UpdateIn(batch *runtime.Batch, row *codecv1.RawBytes, rev RawBytesRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w RawBytesWriter) DeleteIn(batch *runtime.Batch, key RawBytesKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -1332,7 +1390,7 @@ func NewRawBytesWriter(b runtime.Bucket, opts ...runtime.WriterOption) RawBytesW
 	return RawBytesWriter{runtime.NewWriter(b, RawBytesDesc, opts...)}
 }
 
-// ParseRawBytes parses one entry of the bucket. It needs no fold.
+// ParseRawBytes parses one entry of the bucket. It needs no running node.
 func ParseRawBytes(r runtime.RawEntry) (RawBytesEvent, *runtime.Rejection) {
 	return RawBytesDesc.Parse(r)
 }
@@ -1385,7 +1443,9 @@ func (t RawTextTable) GetRow(ctx context.Context, key RawTextKey) (RawTextRow, b
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(RawTextDesc), and on a table from At.
 func (t RawTextTable) Peek(key RawTextKey) (*codecv1.RawText, bool) { return t.Table.Peek(key) }
 
@@ -1462,6 +1522,16 @@ func (w RawTextWriter) PutInAt(batch *runtime.Batch, key RawTextKey, row *codecv
 	w.KeyedWriter.PutInAt(batch, key, row)
 }
 
+// CreateInAt adds a CreateAt to an atomic batch. Commit fails if the row exists.
+func (w RawTextWriter) CreateInAt(batch *runtime.Batch, key RawTextKey, row *codecv1.RawText) {
+	w.KeyedWriter.CreateInAt(batch, key, row)
+}
+
+// UpdateInAt adds an UpdateAt to an atomic batch. Commit fails unless the row is at rev.
+func (w RawTextWriter) UpdateInAt(batch *runtime.Batch, key RawTextKey, row *codecv1.RawText, rev RawTextRev) {
+	w.KeyedWriter.UpdateInAt(batch, key, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w RawTextWriter) DeleteIn(batch *runtime.Batch, key RawTextKey, opts ...runtime.DeleteOption) {
 	w.KeyedWriter.DeleteIn(batch, key, opts...)
@@ -1484,7 +1554,7 @@ func NewRawTextWriter(b runtime.Bucket, opts ...runtime.WriterOption) RawTextWri
 	return RawTextWriter{runtime.NewKeyedWriter(b, RawTextDesc, opts...)}
 }
 
-// ParseRawText parses one entry of the bucket. It needs no fold.
+// ParseRawText parses one entry of the bucket. It needs no running node.
 func ParseRawText(r runtime.RawEntry) (RawTextEvent, *runtime.Rejection) { return RawTextDesc.Parse(r) }
 
 // WithRawTextHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -1540,7 +1610,9 @@ func (t RawOneTable) GetRow(ctx context.Context, key RawOneKey) (RawOneRow, bool
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(RawOneDesc), and on a table from At.
 func (t RawOneTable) Peek(key RawOneKey) (*codecv1.RawOne, bool) { return t.Table.Peek(key) }
 
@@ -1615,6 +1687,16 @@ func (w RawOneWriter) Delete(ctx context.Context, key RawOneKey, opts ...runtime
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w RawOneWriter) PutIn(batch *runtime.Batch, row *codecv1.RawOne) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w RawOneWriter) CreateIn(batch *runtime.Batch, row *codecv1.RawOne) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w RawOneWriter) UpdateIn(batch *runtime.Batch, row *codecv1.RawOne, rev RawOneRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w RawOneWriter) DeleteIn(batch *runtime.Batch, key RawOneKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -1637,7 +1719,7 @@ func NewRawOneWriter(b runtime.Bucket, opts ...runtime.WriterOption) RawOneWrite
 	return RawOneWriter{runtime.NewWriter(b, RawOneDesc, opts...)}
 }
 
-// ParseRawOne parses one entry of the bucket. It needs no fold.
+// ParseRawOne parses one entry of the bucket. It needs no running node.
 func ParseRawOne(r runtime.RawEntry) (RawOneEvent, *runtime.Rejection) { return RawOneDesc.Parse(r) }
 
 // WithRawOneHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -1693,7 +1775,9 @@ func (t AnyRawTable) GetRow(ctx context.Context, key AnyRawKey) (AnyRawRow, bool
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(AnyRawDesc), and on a table from At.
 func (t AnyRawTable) Peek(key AnyRawKey) (*codecv1.AnyRaw, bool) { return t.Table.Peek(key) }
 
@@ -1768,6 +1852,16 @@ func (w AnyRawWriter) Delete(ctx context.Context, key AnyRawKey, opts ...runtime
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w AnyRawWriter) PutIn(batch *runtime.Batch, row *codecv1.AnyRaw) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w AnyRawWriter) CreateIn(batch *runtime.Batch, row *codecv1.AnyRaw) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w AnyRawWriter) UpdateIn(batch *runtime.Batch, row *codecv1.AnyRaw, rev AnyRawRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w AnyRawWriter) DeleteIn(batch *runtime.Batch, key AnyRawKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -1790,7 +1884,7 @@ func NewAnyRawWriter(b runtime.Bucket, opts ...runtime.WriterOption) AnyRawWrite
 	return AnyRawWriter{runtime.NewWriter(b, AnyRawDesc, opts...)}
 }
 
-// ParseAnyRaw parses one entry of the bucket. It needs no fold.
+// ParseAnyRaw parses one entry of the bucket. It needs no running node.
 func ParseAnyRaw(r runtime.RawEntry) (AnyRawEvent, *runtime.Rejection) { return AnyRawDesc.Parse(r) }
 
 // WithAnyRawHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -1846,7 +1940,9 @@ func (t AnyJsonTable) GetRow(ctx context.Context, key AnyJsonKey) (AnyJsonRow, b
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(AnyJsonDesc), and on a table from At.
 func (t AnyJsonTable) Peek(key AnyJsonKey) (*codecv1.AnyJson, bool) { return t.Table.Peek(key) }
 
@@ -1921,6 +2017,16 @@ func (w AnyJsonWriter) Delete(ctx context.Context, key AnyJsonKey, opts ...runti
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w AnyJsonWriter) PutIn(batch *runtime.Batch, row *codecv1.AnyJson) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w AnyJsonWriter) CreateIn(batch *runtime.Batch, row *codecv1.AnyJson) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w AnyJsonWriter) UpdateIn(batch *runtime.Batch, row *codecv1.AnyJson, rev AnyJsonRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w AnyJsonWriter) DeleteIn(batch *runtime.Batch, key AnyJsonKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -1943,7 +2049,7 @@ func NewAnyJsonWriter(b runtime.Bucket, opts ...runtime.WriterOption) AnyJsonWri
 	return AnyJsonWriter{runtime.NewWriter(b, AnyJsonDesc, opts...)}
 }
 
-// ParseAnyJson parses one entry of the bucket. It needs no fold.
+// ParseAnyJson parses one entry of the bucket. It needs no running node.
 func ParseAnyJson(r runtime.RawEntry) (AnyJsonEvent, *runtime.Rejection) { return AnyJsonDesc.Parse(r) }
 
 // WithAnyJsonHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -1999,7 +2105,9 @@ func (t AnyBinaryTable) GetRow(ctx context.Context, key AnyBinaryKey) (AnyBinary
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(AnyBinaryDesc), and on a table from At.
 func (t AnyBinaryTable) Peek(key AnyBinaryKey) (*codecv1.AnyBinary, bool) { return t.Table.Peek(key) }
 
@@ -2076,6 +2184,16 @@ func (w AnyBinaryWriter) PutIn(batch *runtime.Batch, row *codecv1.AnyBinary) {
 	w.Writer.PutIn(batch, row)
 }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w AnyBinaryWriter) CreateIn(batch *runtime.Batch, row *codecv1.AnyBinary) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w AnyBinaryWriter) UpdateIn(batch *runtime.Batch, row *codecv1.AnyBinary, rev AnyBinaryRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w AnyBinaryWriter) DeleteIn(batch *runtime.Batch, key AnyBinaryKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -2098,7 +2216,7 @@ func NewAnyBinaryWriter(b runtime.Bucket, opts ...runtime.WriterOption) AnyBinar
 	return AnyBinaryWriter{runtime.NewWriter(b, AnyBinaryDesc, opts...)}
 }
 
-// ParseAnyBinary parses one entry of the bucket. It needs no fold.
+// ParseAnyBinary parses one entry of the bucket. It needs no running node.
 func ParseAnyBinary(r runtime.RawEntry) (AnyBinaryEvent, *runtime.Rejection) {
 	return AnyBinaryDesc.Parse(r)
 }
@@ -2158,7 +2276,9 @@ func (t CheckedTable) GetRow(ctx context.Context, key CheckedKey) (CheckedRow, b
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(CheckedDesc), and on a table from At.
 func (t CheckedTable) Peek(key CheckedKey) (*codecv1.Checked, bool) { return t.Table.Peek(key) }
 
@@ -2233,6 +2353,16 @@ func (w CheckedWriter) Delete(ctx context.Context, key CheckedKey, opts ...runti
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w CheckedWriter) PutIn(batch *runtime.Batch, row *codecv1.Checked) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w CheckedWriter) CreateIn(batch *runtime.Batch, row *codecv1.Checked) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w CheckedWriter) UpdateIn(batch *runtime.Batch, row *codecv1.Checked, rev CheckedRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w CheckedWriter) DeleteIn(batch *runtime.Batch, key CheckedKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -2255,7 +2385,7 @@ func NewCheckedWriter(b runtime.Bucket, opts ...runtime.WriterOption) CheckedWri
 	return CheckedWriter{runtime.NewWriter(b, CheckedDesc, opts...)}
 }
 
-// ParseChecked parses one entry of the bucket. It needs no fold.
+// ParseChecked parses one entry of the bucket. It needs no running node.
 func ParseChecked(r runtime.RawEntry) (CheckedEvent, *runtime.Rejection) { return CheckedDesc.Parse(r) }
 
 // WithCheckedHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -2311,7 +2441,9 @@ func (t CheckedFilledTable) GetRow(ctx context.Context, key CheckedFilledKey) (C
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(CheckedFilledDesc), and on a table from At.
 func (t CheckedFilledTable) Peek(key CheckedFilledKey) (*codecv1.CheckedFilled, bool) {
 	return t.Table.Peek(key)
@@ -2392,6 +2524,16 @@ func (w CheckedFilledWriter) PutIn(batch *runtime.Batch, row *codecv1.CheckedFil
 	w.Writer.PutIn(batch, row)
 }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w CheckedFilledWriter) CreateIn(batch *runtime.Batch, row *codecv1.CheckedFilled) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w CheckedFilledWriter) UpdateIn(batch *runtime.Batch, row *codecv1.CheckedFilled, rev CheckedFilledRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w CheckedFilledWriter) DeleteIn(batch *runtime.Batch, key CheckedFilledKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -2414,7 +2556,7 @@ func NewCheckedFilledWriter(b runtime.Bucket, opts ...runtime.WriterOption) Chec
 	return CheckedFilledWriter{runtime.NewWriter(b, CheckedFilledDesc, opts...)}
 }
 
-// ParseCheckedFilled parses one entry of the bucket. It needs no fold.
+// ParseCheckedFilled parses one entry of the bucket. It needs no running node.
 func ParseCheckedFilled(r runtime.RawEntry) (CheckedFilledEvent, *runtime.Rejection) {
 	return CheckedFilledDesc.Parse(r)
 }
@@ -2476,7 +2618,9 @@ func (t CheckedHaltTable) GetRow(ctx context.Context, key CheckedHaltKey) (Check
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(CheckedHaltDesc), and on a table from At.
 func (t CheckedHaltTable) Peek(key CheckedHaltKey) (*codecv1.CheckedHalt, bool) {
 	return t.Table.Peek(key)
@@ -2557,6 +2701,16 @@ func (w CheckedHaltWriter) PutIn(batch *runtime.Batch, row *codecv1.CheckedHalt)
 	w.Writer.PutIn(batch, row)
 }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w CheckedHaltWriter) CreateIn(batch *runtime.Batch, row *codecv1.CheckedHalt) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w CheckedHaltWriter) UpdateIn(batch *runtime.Batch, row *codecv1.CheckedHalt, rev CheckedHaltRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w CheckedHaltWriter) DeleteIn(batch *runtime.Batch, key CheckedHaltKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -2579,7 +2733,7 @@ func NewCheckedHaltWriter(b runtime.Bucket, opts ...runtime.WriterOption) Checke
 	return CheckedHaltWriter{runtime.NewWriter(b, CheckedHaltDesc, opts...)}
 }
 
-// ParseCheckedHalt parses one entry of the bucket. It needs no fold.
+// ParseCheckedHalt parses one entry of the bucket. It needs no running node.
 func ParseCheckedHalt(r runtime.RawEntry) (CheckedHaltEvent, *runtime.Rejection) {
 	return CheckedHaltDesc.Parse(r)
 }

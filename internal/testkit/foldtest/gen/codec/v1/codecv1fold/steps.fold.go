@@ -22,7 +22,7 @@ type (
 		*runtime.Table[StepOneKey, *codecv1.StepOne]
 	}
 	// StepOneWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.StepOne has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.StepOne has its methods, and a write returns once reads on this node see it.
 	StepOneWriter struct {
 		*runtime.Writer[StepOneKey, *codecv1.StepOne]
 	}
@@ -59,7 +59,7 @@ type (
 		*runtime.Table[StepTwoKey, *codecv1.StepTwo]
 	}
 	// StepTwoWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.StepTwo has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.StepTwo has its methods, and a write returns once reads on this node see it.
 	StepTwoWriter struct {
 		*runtime.Writer[StepTwoKey, *codecv1.StepTwo]
 	}
@@ -96,7 +96,7 @@ type (
 		*runtime.Table[StepThreeKey, *codecv1.StepThree]
 	}
 	// StepThreeWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.StepThree has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.StepThree has its methods, and a write returns once reads on this node see it.
 	StepThreeWriter struct {
 		*runtime.Writer[StepThreeKey, *codecv1.StepThree]
 	}
@@ -133,7 +133,7 @@ type (
 		*runtime.Table[StepFourKey, *codecv1.StepFour]
 	}
 	// StepFourWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.StepFour has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.StepFour has its methods, and a write returns once reads on this node see it.
 	StepFourWriter struct {
 		*runtime.Writer[StepFourKey, *codecv1.StepFour]
 	}
@@ -207,7 +207,9 @@ func (t StepOneTable) GetRow(ctx context.Context, key StepOneKey) (StepOneRow, b
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(StepOneDesc), and on a table from At.
 func (t StepOneTable) Peek(key StepOneKey) (*codecv1.StepOne, bool) { return t.Table.Peek(key) }
 
@@ -282,6 +284,16 @@ func (w StepOneWriter) Delete(ctx context.Context, key StepOneKey, opts ...runti
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w StepOneWriter) PutIn(batch *runtime.Batch, row *codecv1.StepOne) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w StepOneWriter) CreateIn(batch *runtime.Batch, row *codecv1.StepOne) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w StepOneWriter) UpdateIn(batch *runtime.Batch, row *codecv1.StepOne, rev StepOneRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w StepOneWriter) DeleteIn(batch *runtime.Batch, key StepOneKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -304,7 +316,7 @@ func NewStepOneWriter(b runtime.Bucket, opts ...runtime.WriterOption) StepOneWri
 	return StepOneWriter{runtime.NewWriter(b, StepOneDesc, opts...)}
 }
 
-// ParseStepOne parses one entry of the bucket. It needs no fold.
+// ParseStepOne parses one entry of the bucket. It needs no running node.
 func ParseStepOne(r runtime.RawEntry) (StepOneEvent, *runtime.Rejection) { return StepOneDesc.Parse(r) }
 
 // WithStepOneHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -360,7 +372,9 @@ func (t StepTwoTable) GetRow(ctx context.Context, key StepTwoKey) (StepTwoRow, b
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(StepTwoDesc), and on a table from At.
 func (t StepTwoTable) Peek(key StepTwoKey) (*codecv1.StepTwo, bool) { return t.Table.Peek(key) }
 
@@ -435,6 +449,16 @@ func (w StepTwoWriter) Delete(ctx context.Context, key StepTwoKey, opts ...runti
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w StepTwoWriter) PutIn(batch *runtime.Batch, row *codecv1.StepTwo) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w StepTwoWriter) CreateIn(batch *runtime.Batch, row *codecv1.StepTwo) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w StepTwoWriter) UpdateIn(batch *runtime.Batch, row *codecv1.StepTwo, rev StepTwoRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w StepTwoWriter) DeleteIn(batch *runtime.Batch, key StepTwoKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -457,7 +481,7 @@ func NewStepTwoWriter(b runtime.Bucket, opts ...runtime.WriterOption) StepTwoWri
 	return StepTwoWriter{runtime.NewWriter(b, StepTwoDesc, opts...)}
 }
 
-// ParseStepTwo parses one entry of the bucket. It needs no fold.
+// ParseStepTwo parses one entry of the bucket. It needs no running node.
 func ParseStepTwo(r runtime.RawEntry) (StepTwoEvent, *runtime.Rejection) { return StepTwoDesc.Parse(r) }
 
 // WithStepTwoHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -513,7 +537,9 @@ func (t StepThreeTable) GetRow(ctx context.Context, key StepThreeKey) (StepThree
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(StepThreeDesc), and on a table from At.
 func (t StepThreeTable) Peek(key StepThreeKey) (*codecv1.StepThree, bool) { return t.Table.Peek(key) }
 
@@ -590,6 +616,16 @@ func (w StepThreeWriter) PutIn(batch *runtime.Batch, row *codecv1.StepThree) {
 	w.Writer.PutIn(batch, row)
 }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w StepThreeWriter) CreateIn(batch *runtime.Batch, row *codecv1.StepThree) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w StepThreeWriter) UpdateIn(batch *runtime.Batch, row *codecv1.StepThree, rev StepThreeRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w StepThreeWriter) DeleteIn(batch *runtime.Batch, key StepThreeKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -612,7 +648,7 @@ func NewStepThreeWriter(b runtime.Bucket, opts ...runtime.WriterOption) StepThre
 	return StepThreeWriter{runtime.NewWriter(b, StepThreeDesc, opts...)}
 }
 
-// ParseStepThree parses one entry of the bucket. It needs no fold.
+// ParseStepThree parses one entry of the bucket. It needs no running node.
 func ParseStepThree(r runtime.RawEntry) (StepThreeEvent, *runtime.Rejection) {
 	return StepThreeDesc.Parse(r)
 }
@@ -672,7 +708,9 @@ func (t StepFourTable) GetRow(ctx context.Context, key StepFourKey) (StepFourRow
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(StepFourDesc), and on a table from At.
 func (t StepFourTable) Peek(key StepFourKey) (*codecv1.StepFour, bool) { return t.Table.Peek(key) }
 
@@ -749,6 +787,16 @@ func (w StepFourWriter) PutIn(batch *runtime.Batch, row *codecv1.StepFour) {
 	w.Writer.PutIn(batch, row)
 }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w StepFourWriter) CreateIn(batch *runtime.Batch, row *codecv1.StepFour) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w StepFourWriter) UpdateIn(batch *runtime.Batch, row *codecv1.StepFour, rev StepFourRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w StepFourWriter) DeleteIn(batch *runtime.Batch, key StepFourKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -771,7 +819,7 @@ func NewStepFourWriter(b runtime.Bucket, opts ...runtime.WriterOption) StepFourW
 	return StepFourWriter{runtime.NewWriter(b, StepFourDesc, opts...)}
 }
 
-// ParseStepFour parses one entry of the bucket. It needs no fold.
+// ParseStepFour parses one entry of the bucket. It needs no running node.
 func ParseStepFour(r runtime.RawEntry) (StepFourEvent, *runtime.Rejection) {
 	return StepFourDesc.Parse(r)
 }

@@ -43,7 +43,8 @@ type (
 	ElsewhereTables struct {
 		Foreign ForeignReadWriter
 	}
-	// ForeignReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// ForeignReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [ForeignTable] and [ForeignWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, foldtestv1fold.Elsewhere)
@@ -80,7 +81,8 @@ type (
 		Doc       DocReadWriter
 		Unset     UnsetReadWriter
 	}
-	// RouteReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// RouteReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [RouteTable] and [RouteWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, foldtestv1fold.Test)
@@ -89,7 +91,8 @@ type (
 		RouteTable
 		RouteWriter
 	}
-	// RouteMetaReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// RouteMetaReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [RouteMetaTable] and [RouteMetaWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, foldtestv1fold.Test)
@@ -98,7 +101,8 @@ type (
 		RouteMetaTable
 		RouteMetaWriter
 	}
-	// SettingsReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// SettingsReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [SettingsTable] and [SettingsWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, foldtestv1fold.Test)
@@ -107,7 +111,8 @@ type (
 		SettingsTable
 		SettingsWriter
 	}
-	// SessionReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// SessionReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [SessionTable] and [SessionWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, foldtestv1fold.Test)
@@ -116,7 +121,8 @@ type (
 		SessionTable
 		SessionWriter
 	}
-	// DroppedReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// DroppedReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [DroppedTable] and [DroppedWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, foldtestv1fold.Test)
@@ -125,7 +131,8 @@ type (
 		DroppedTable
 		DroppedWriter
 	}
-	// HaltedReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// HaltedReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [HaltedTable] and [HaltedWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, foldtestv1fold.Test)
@@ -134,7 +141,8 @@ type (
 		HaltedTable
 		HaltedWriter
 	}
-	// DocReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// DocReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [DocTable] and [DocWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, foldtestv1fold.Test)
@@ -143,7 +151,8 @@ type (
 		DocTable
 		DocWriter
 	}
-	// UnsetReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// UnsetReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [UnsetTable] and [UnsetWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, foldtestv1fold.Test)
@@ -166,7 +175,8 @@ type (
 	Test2Tables struct {
 		Overlapping OverlappingReadWriter
 	}
-	// OverlappingReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// OverlappingReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [OverlappingTable] and [OverlappingWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, foldtestv1fold.Test2)

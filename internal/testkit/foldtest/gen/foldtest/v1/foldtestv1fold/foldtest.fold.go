@@ -23,7 +23,7 @@ type (
 		*runtime.Table[RouteKey, *foldtestv1.Route]
 	}
 	// RouteWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Route has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Route has its methods, and a write returns once reads on this node see it.
 	RouteWriter struct {
 		*runtime.Writer[RouteKey, *foldtestv1.Route]
 	}
@@ -61,7 +61,7 @@ type (
 		*runtime.Table[RouteMetaKey, *foldtestv1.RouteMeta]
 	}
 	// RouteMetaWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.RouteMeta has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.RouteMeta has its methods, and a write returns once reads on this node see it.
 	RouteMetaWriter struct {
 		*runtime.Writer[RouteMetaKey, *foldtestv1.RouteMeta]
 	}
@@ -99,7 +99,7 @@ type (
 		*runtime.Table[SettingsKey, *foldtestv1.Settings]
 	}
 	// SettingsWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Settings has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Settings has its methods, and a write returns once reads on this node see it.
 	SettingsWriter struct {
 		*runtime.Writer[SettingsKey, *foldtestv1.Settings]
 	}
@@ -140,7 +140,7 @@ type (
 		*runtime.Table[SessionKey, *foldtestv1.Session]
 	}
 	// SessionWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Session has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Session has its methods, and a write returns once reads on this node see it.
 	SessionWriter struct {
 		*runtime.Writer[SessionKey, *foldtestv1.Session]
 	}
@@ -178,7 +178,7 @@ type (
 		*runtime.Table[DroppedKey, *foldtestv1.Dropped]
 	}
 	// DroppedWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Dropped has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Dropped has its methods, and a write returns once reads on this node see it.
 	DroppedWriter struct {
 		*runtime.Writer[DroppedKey, *foldtestv1.Dropped]
 	}
@@ -216,7 +216,7 @@ type (
 		*runtime.Table[HaltedKey, *foldtestv1.Halted]
 	}
 	// HaltedWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Halted has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Halted has its methods, and a write returns once reads on this node see it.
 	HaltedWriter struct {
 		*runtime.Writer[HaltedKey, *foldtestv1.Halted]
 	}
@@ -254,7 +254,7 @@ type (
 		*runtime.Table[DocKey, *foldtestv1.Doc]
 	}
 	// DocWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Doc has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Doc has its methods, and a write returns once reads on this node see it.
 	DocWriter struct {
 		*runtime.Writer[DocKey, *foldtestv1.Doc]
 	}
@@ -292,7 +292,7 @@ type (
 		*runtime.Table[UnsetKey, *foldtestv1.Unset]
 	}
 	// UnsetWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Unset has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Unset has its methods, and a write returns once reads on this node see it.
 	UnsetWriter struct {
 		*runtime.Writer[UnsetKey, *foldtestv1.Unset]
 	}
@@ -330,7 +330,7 @@ type (
 		*runtime.Table[ForeignKey, *foldtestv1.Foreign]
 	}
 	// ForeignWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Foreign has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Foreign has its methods, and a write returns once reads on this node see it.
 	ForeignWriter struct {
 		*runtime.Writer[ForeignKey, *foldtestv1.Foreign]
 	}
@@ -368,7 +368,7 @@ type (
 		*runtime.Table[OverlappingKey, *foldtestv1.Overlapping]
 	}
 	// OverlappingWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Overlapping has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Overlapping has its methods, and a write returns once reads on this node see it.
 	OverlappingWriter struct {
 		*runtime.Writer[OverlappingKey, *foldtestv1.Overlapping]
 	}
@@ -465,7 +465,9 @@ func (t RouteTable) GetRow(ctx context.Context, key RouteKey) (RouteRow, bool, e
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(RouteDesc), and on a table from At.
 func (t RouteTable) Peek(key RouteKey) (*foldtestv1.Route, bool) { return t.Table.Peek(key) }
 
@@ -540,6 +542,16 @@ func (w RouteWriter) Delete(ctx context.Context, key RouteKey, opts ...runtime.D
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w RouteWriter) PutIn(batch *runtime.Batch, row *foldtestv1.Route) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w RouteWriter) CreateIn(batch *runtime.Batch, row *foldtestv1.Route) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w RouteWriter) UpdateIn(batch *runtime.Batch, row *foldtestv1.Route, rev RouteRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w RouteWriter) DeleteIn(batch *runtime.Batch, key RouteKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -562,7 +574,7 @@ func NewRouteWriter(b runtime.Bucket, opts ...runtime.WriterOption) RouteWriter 
 	return RouteWriter{runtime.NewWriter(b, RouteDesc, opts...)}
 }
 
-// ParseRoute parses one entry of the bucket. It needs no fold.
+// ParseRoute parses one entry of the bucket. It needs no running node.
 func ParseRoute(r runtime.RawEntry) (RouteEvent, *runtime.Rejection) { return RouteDesc.Parse(r) }
 
 // WithRouteHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -623,7 +635,9 @@ func (t RouteMetaTable) GetRow(ctx context.Context, key RouteMetaKey) (RouteMeta
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(RouteMetaDesc), and on a table from At.
 func (t RouteMetaTable) Peek(key RouteMetaKey) (*foldtestv1.RouteMeta, bool) {
 	return t.Table.Peek(key)
@@ -702,6 +716,16 @@ func (w RouteMetaWriter) PutIn(batch *runtime.Batch, row *foldtestv1.RouteMeta) 
 	w.Writer.PutIn(batch, row)
 }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w RouteMetaWriter) CreateIn(batch *runtime.Batch, row *foldtestv1.RouteMeta) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w RouteMetaWriter) UpdateIn(batch *runtime.Batch, row *foldtestv1.RouteMeta, rev RouteMetaRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w RouteMetaWriter) DeleteIn(batch *runtime.Batch, key RouteMetaKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -724,7 +748,7 @@ func NewRouteMetaWriter(b runtime.Bucket, opts ...runtime.WriterOption) RouteMet
 	return RouteMetaWriter{runtime.NewWriter(b, RouteMetaDesc, opts...)}
 }
 
-// ParseRouteMeta parses one entry of the bucket. It needs no fold.
+// ParseRouteMeta parses one entry of the bucket. It needs no running node.
 func ParseRouteMeta(r runtime.RawEntry) (RouteMetaEvent, *runtime.Rejection) {
 	return RouteMetaDesc.Parse(r)
 }
@@ -784,7 +808,9 @@ func (t SettingsTable) GetRow(ctx context.Context, key SettingsKey) (SettingsRow
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(SettingsDesc), and on a table from At.
 func (t SettingsTable) Peek(key SettingsKey) (*foldtestv1.Settings, bool) { return t.Table.Peek(key) }
 
@@ -861,6 +887,16 @@ func (w SettingsWriter) PutIn(batch *runtime.Batch, row *foldtestv1.Settings) {
 	w.Writer.PutIn(batch, row)
 }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w SettingsWriter) CreateIn(batch *runtime.Batch, row *foldtestv1.Settings) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w SettingsWriter) UpdateIn(batch *runtime.Batch, row *foldtestv1.Settings, rev SettingsRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w SettingsWriter) DeleteIn(batch *runtime.Batch, key SettingsKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -883,7 +919,7 @@ func NewSettingsWriter(b runtime.Bucket, opts ...runtime.WriterOption) SettingsW
 	return SettingsWriter{runtime.NewWriter(b, SettingsDesc, opts...)}
 }
 
-// ParseSettings parses one entry of the bucket. It needs no fold.
+// ParseSettings parses one entry of the bucket. It needs no running node.
 func ParseSettings(r runtime.RawEntry) (SettingsEvent, *runtime.Rejection) {
 	return SettingsDesc.Parse(r)
 }
@@ -946,7 +982,9 @@ func (t SessionTable) GetRow(ctx context.Context, key SessionKey) (SessionRow, b
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(SessionDesc), and on a table from At.
 func (t SessionTable) Peek(key SessionKey) (*foldtestv1.Session, bool) { return t.Table.Peek(key) }
 
@@ -1023,6 +1061,16 @@ func (w SessionWriter) PutIn(batch *runtime.Batch, row *foldtestv1.Session) {
 	w.Writer.PutIn(batch, row)
 }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w SessionWriter) CreateIn(batch *runtime.Batch, row *foldtestv1.Session) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w SessionWriter) UpdateIn(batch *runtime.Batch, row *foldtestv1.Session, rev SessionRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w SessionWriter) DeleteIn(batch *runtime.Batch, key SessionKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -1045,7 +1093,7 @@ func NewSessionWriter(b runtime.Bucket, opts ...runtime.WriterOption) SessionWri
 	return SessionWriter{runtime.NewWriter(b, SessionDesc, opts...)}
 }
 
-// ParseSession parses one entry of the bucket. It needs no fold.
+// ParseSession parses one entry of the bucket. It needs no running node.
 func ParseSession(r runtime.RawEntry) (SessionEvent, *runtime.Rejection) { return SessionDesc.Parse(r) }
 
 // WithSessionHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -1101,7 +1149,9 @@ func (t DroppedTable) GetRow(ctx context.Context, key DroppedKey) (DroppedRow, b
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(DroppedDesc), and on a table from At.
 func (t DroppedTable) Peek(key DroppedKey) (*foldtestv1.Dropped, bool) { return t.Table.Peek(key) }
 
@@ -1178,6 +1228,16 @@ func (w DroppedWriter) PutIn(batch *runtime.Batch, row *foldtestv1.Dropped) {
 	w.Writer.PutIn(batch, row)
 }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w DroppedWriter) CreateIn(batch *runtime.Batch, row *foldtestv1.Dropped) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w DroppedWriter) UpdateIn(batch *runtime.Batch, row *foldtestv1.Dropped, rev DroppedRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w DroppedWriter) DeleteIn(batch *runtime.Batch, key DroppedKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -1200,7 +1260,7 @@ func NewDroppedWriter(b runtime.Bucket, opts ...runtime.WriterOption) DroppedWri
 	return DroppedWriter{runtime.NewWriter(b, DroppedDesc, opts...)}
 }
 
-// ParseDropped parses one entry of the bucket. It needs no fold.
+// ParseDropped parses one entry of the bucket. It needs no running node.
 func ParseDropped(r runtime.RawEntry) (DroppedEvent, *runtime.Rejection) { return DroppedDesc.Parse(r) }
 
 // WithDroppedHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -1256,7 +1316,9 @@ func (t HaltedTable) GetRow(ctx context.Context, key HaltedKey) (HaltedRow, bool
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(HaltedDesc), and on a table from At.
 func (t HaltedTable) Peek(key HaltedKey) (*foldtestv1.Halted, bool) { return t.Table.Peek(key) }
 
@@ -1331,6 +1393,16 @@ func (w HaltedWriter) Delete(ctx context.Context, key HaltedKey, opts ...runtime
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w HaltedWriter) PutIn(batch *runtime.Batch, row *foldtestv1.Halted) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w HaltedWriter) CreateIn(batch *runtime.Batch, row *foldtestv1.Halted) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w HaltedWriter) UpdateIn(batch *runtime.Batch, row *foldtestv1.Halted, rev HaltedRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w HaltedWriter) DeleteIn(batch *runtime.Batch, key HaltedKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -1353,7 +1425,7 @@ func NewHaltedWriter(b runtime.Bucket, opts ...runtime.WriterOption) HaltedWrite
 	return HaltedWriter{runtime.NewWriter(b, HaltedDesc, opts...)}
 }
 
-// ParseHalted parses one entry of the bucket. It needs no fold.
+// ParseHalted parses one entry of the bucket. It needs no running node.
 func ParseHalted(r runtime.RawEntry) (HaltedEvent, *runtime.Rejection) { return HaltedDesc.Parse(r) }
 
 // WithHaltedHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -1415,7 +1487,9 @@ func (t DocTable) GetRow(ctx context.Context, key DocKey) (DocRow, bool, error) 
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(DocDesc), and on a table from At.
 func (t DocTable) Peek(key DocKey) (*foldtestv1.Doc, bool) { return t.Table.Peek(key) }
 
@@ -1490,6 +1564,14 @@ func (w DocWriter) Delete(ctx context.Context, key DocKey, opts ...runtime.Delet
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w DocWriter) PutIn(batch *runtime.Batch, row *foldtestv1.Doc) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w DocWriter) CreateIn(batch *runtime.Batch, row *foldtestv1.Doc) { w.Writer.CreateIn(batch, row) }
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w DocWriter) UpdateIn(batch *runtime.Batch, row *foldtestv1.Doc, rev DocRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w DocWriter) DeleteIn(batch *runtime.Batch, key DocKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -1512,7 +1594,7 @@ func NewDocWriter(b runtime.Bucket, opts ...runtime.WriterOption) DocWriter {
 	return DocWriter{runtime.NewWriter(b, DocDesc, opts...)}
 }
 
-// ParseDoc parses one entry of the bucket. It needs no fold.
+// ParseDoc parses one entry of the bucket. It needs no running node.
 func ParseDoc(r runtime.RawEntry) (DocEvent, *runtime.Rejection) { return DocDesc.Parse(r) }
 
 // WithDocHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -1569,7 +1651,9 @@ func (t UnsetTable) GetRow(ctx context.Context, key UnsetKey) (UnsetRow, bool, e
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(UnsetDesc), and on a table from At.
 func (t UnsetTable) Peek(key UnsetKey) (*foldtestv1.Unset, bool) { return t.Table.Peek(key) }
 
@@ -1644,6 +1728,16 @@ func (w UnsetWriter) Delete(ctx context.Context, key UnsetKey, opts ...runtime.D
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w UnsetWriter) PutIn(batch *runtime.Batch, row *foldtestv1.Unset) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w UnsetWriter) CreateIn(batch *runtime.Batch, row *foldtestv1.Unset) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w UnsetWriter) UpdateIn(batch *runtime.Batch, row *foldtestv1.Unset, rev UnsetRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w UnsetWriter) DeleteIn(batch *runtime.Batch, key UnsetKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -1666,7 +1760,7 @@ func NewUnsetWriter(b runtime.Bucket, opts ...runtime.WriterOption) UnsetWriter 
 	return UnsetWriter{runtime.NewWriter(b, UnsetDesc, opts...)}
 }
 
-// ParseUnset parses one entry of the bucket. It needs no fold.
+// ParseUnset parses one entry of the bucket. It needs no running node.
 func ParseUnset(r runtime.RawEntry) (UnsetEvent, *runtime.Rejection) { return UnsetDesc.Parse(r) }
 
 // WithUnsetHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -1722,7 +1816,9 @@ func (t ForeignTable) GetRow(ctx context.Context, key ForeignKey) (ForeignRow, b
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(ForeignDesc), and on a table from At.
 func (t ForeignTable) Peek(key ForeignKey) (*foldtestv1.Foreign, bool) { return t.Table.Peek(key) }
 
@@ -1799,6 +1895,16 @@ func (w ForeignWriter) PutIn(batch *runtime.Batch, row *foldtestv1.Foreign) {
 	w.Writer.PutIn(batch, row)
 }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w ForeignWriter) CreateIn(batch *runtime.Batch, row *foldtestv1.Foreign) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w ForeignWriter) UpdateIn(batch *runtime.Batch, row *foldtestv1.Foreign, rev ForeignRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w ForeignWriter) DeleteIn(batch *runtime.Batch, key ForeignKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -1821,7 +1927,7 @@ func NewForeignWriter(b runtime.Bucket, opts ...runtime.WriterOption) ForeignWri
 	return ForeignWriter{runtime.NewWriter(b, ForeignDesc, opts...)}
 }
 
-// ParseForeign parses one entry of the bucket. It needs no fold.
+// ParseForeign parses one entry of the bucket. It needs no running node.
 func ParseForeign(r runtime.RawEntry) (ForeignEvent, *runtime.Rejection) { return ForeignDesc.Parse(r) }
 
 // WithForeignHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -1880,7 +1986,9 @@ func (t OverlappingTable) GetRow(ctx context.Context, key OverlappingKey) (Overl
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(OverlappingDesc), and on a table from At.
 func (t OverlappingTable) Peek(key OverlappingKey) (*foldtestv1.Overlapping, bool) {
 	return t.Table.Peek(key)
@@ -1961,6 +2069,16 @@ func (w OverlappingWriter) PutIn(batch *runtime.Batch, row *foldtestv1.Overlappi
 	w.Writer.PutIn(batch, row)
 }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w OverlappingWriter) CreateIn(batch *runtime.Batch, row *foldtestv1.Overlapping) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w OverlappingWriter) UpdateIn(batch *runtime.Batch, row *foldtestv1.Overlapping, rev OverlappingRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w OverlappingWriter) DeleteIn(batch *runtime.Batch, key OverlappingKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -1983,7 +2101,7 @@ func NewOverlappingWriter(b runtime.Bucket, opts ...runtime.WriterOption) Overla
 	return OverlappingWriter{runtime.NewWriter(b, OverlappingDesc, opts...)}
 }
 
-// ParseOverlapping parses one entry of the bucket. It needs no fold.
+// ParseOverlapping parses one entry of the bucket. It needs no running node.
 func ParseOverlapping(r runtime.RawEntry) (OverlappingEvent, *runtime.Rejection) {
 	return OverlappingDesc.Parse(r)
 }

@@ -22,7 +22,8 @@ type (
 	TestTables struct {
 		Route RouteReadWriter
 	}
-	// RouteReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// RouteReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [RouteTable] and [RouteWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, foldtestv2fold.Test)

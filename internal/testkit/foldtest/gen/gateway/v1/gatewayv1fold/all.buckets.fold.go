@@ -36,7 +36,8 @@ type (
 	NamesTables struct {
 		Claim ClaimReadWriter
 	}
-	// ClaimReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// ClaimReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [ClaimTable] and [ClaimWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, gatewayv1fold.Names)
@@ -59,7 +60,8 @@ type (
 	RegistryTables struct {
 		Tunnel TunnelReadWriter
 	}
-	// TunnelReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// TunnelReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [TunnelTable] and [TunnelWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, gatewayv1fold.Registry)
@@ -82,7 +84,8 @@ type (
 	RulesTables struct {
 		Rule RuleReadWriter
 	}
-	// RuleReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// RuleReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [RuleTable] and [RuleWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, gatewayv1fold.Rules)

@@ -44,7 +44,8 @@ type (
 	OneTables struct {
 		RouteOne RouteOneReadWriter
 	}
-	// RouteOneReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// RouteOneReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [RouteOneTable] and [RouteOneWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, indexedv1fold.One)
@@ -83,7 +84,8 @@ type (
 		Blob     BlobReadWriter
 		Legacy   LegacyReadWriter
 	}
-	// HostReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// HostReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [HostTable] and [HostWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, indexedv1fold.Test)
@@ -92,7 +94,8 @@ type (
 		HostTable
 		HostWriter
 	}
-	// HostNoteReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// HostNoteReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [HostNoteTable] and [HostNoteWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, indexedv1fold.Test)
@@ -101,7 +104,8 @@ type (
 		HostNoteTable
 		HostNoteWriter
 	}
-	// TaggedReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// TaggedReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [TaggedTable] and [TaggedWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, indexedv1fold.Test)
@@ -110,7 +114,8 @@ type (
 		TaggedTable
 		TaggedWriter
 	}
-	// LeaseReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// LeaseReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [LeaseTable] and [LeaseWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, indexedv1fold.Test)
@@ -119,7 +124,8 @@ type (
 		LeaseTable
 		LeaseWriter
 	}
-	// ModeReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// ModeReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [ModeTable] and [ModeWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, indexedv1fold.Test)
@@ -128,7 +134,8 @@ type (
 		ModeTable
 		ModeWriter
 	}
-	// PlainReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// PlainReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [PlainTable] and [PlainWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, indexedv1fold.Test)
@@ -137,7 +144,8 @@ type (
 		PlainTable
 		PlainWriter
 	}
-	// DocReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// DocReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [DocTable] and [DocWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, indexedv1fold.Test)
@@ -146,7 +154,8 @@ type (
 		DocTable
 		DocWriter
 	}
-	// BlobReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// BlobReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [BlobTable] and [BlobWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, indexedv1fold.Test)
@@ -155,7 +164,8 @@ type (
 		BlobTable
 		BlobWriter
 	}
-	// LegacyReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// LegacyReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [LegacyTable] and [LegacyWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, indexedv1fold.Test)
@@ -178,7 +188,8 @@ type (
 	ThreeTables struct {
 		RouteThree RouteThreeReadWriter
 	}
-	// RouteThreeReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// RouteThreeReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [RouteThreeTable] and [RouteThreeWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, indexedv1fold.Three)

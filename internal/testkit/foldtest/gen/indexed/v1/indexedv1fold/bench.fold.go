@@ -22,7 +22,7 @@ type (
 		*runtime.Table[RouteOneKey, *indexedv1.RouteOne]
 	}
 	// RouteOneWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.RouteOne has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.RouteOne has its methods, and a write returns once reads on this node see it.
 	RouteOneWriter struct {
 		*runtime.Writer[RouteOneKey, *indexedv1.RouteOne]
 	}
@@ -59,7 +59,7 @@ type (
 		*runtime.Table[RouteThreeKey, *indexedv1.RouteThree]
 	}
 	// RouteThreeWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.RouteThree has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.RouteThree has its methods, and a write returns once reads on this node see it.
 	RouteThreeWriter struct {
 		*runtime.Writer[RouteThreeKey, *indexedv1.RouteThree]
 	}
@@ -132,7 +132,9 @@ func (t RouteOneTable) GetRow(ctx context.Context, key RouteOneKey) (RouteOneRow
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(RouteOneDesc), and on a table from At.
 func (t RouteOneTable) Peek(key RouteOneKey) (*indexedv1.RouteOne, bool) { return t.Table.Peek(key) }
 
@@ -226,6 +228,16 @@ func (w RouteOneWriter) PutIn(batch *runtime.Batch, row *indexedv1.RouteOne) {
 	w.Writer.PutIn(batch, row)
 }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w RouteOneWriter) CreateIn(batch *runtime.Batch, row *indexedv1.RouteOne) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w RouteOneWriter) UpdateIn(batch *runtime.Batch, row *indexedv1.RouteOne, rev RouteOneRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w RouteOneWriter) DeleteIn(batch *runtime.Batch, key RouteOneKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -248,7 +260,7 @@ func NewRouteOneWriter(b runtime.Bucket, opts ...runtime.WriterOption) RouteOneW
 	return RouteOneWriter{runtime.NewWriter(b, RouteOneDesc, opts...)}
 }
 
-// ParseRouteOne parses one entry of the bucket. It needs no fold.
+// ParseRouteOne parses one entry of the bucket. It needs no running node.
 func ParseRouteOne(r runtime.RawEntry) (RouteOneEvent, *runtime.Rejection) {
 	return RouteOneDesc.Parse(r)
 }
@@ -311,7 +323,9 @@ func (t RouteThreeTable) GetRow(ctx context.Context, key RouteThreeKey) (RouteTh
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(RouteThreeDesc), and on a table from At.
 func (t RouteThreeTable) Peek(key RouteThreeKey) (*indexedv1.RouteThree, bool) {
 	return t.Table.Peek(key)
@@ -449,6 +463,16 @@ func (w RouteThreeWriter) PutIn(batch *runtime.Batch, row *indexedv1.RouteThree)
 	w.Writer.PutIn(batch, row)
 }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w RouteThreeWriter) CreateIn(batch *runtime.Batch, row *indexedv1.RouteThree) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w RouteThreeWriter) UpdateIn(batch *runtime.Batch, row *indexedv1.RouteThree, rev RouteThreeRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w RouteThreeWriter) DeleteIn(batch *runtime.Batch, key RouteThreeKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -471,7 +495,7 @@ func NewRouteThreeWriter(b runtime.Bucket, opts ...runtime.WriterOption) RouteTh
 	return RouteThreeWriter{runtime.NewWriter(b, RouteThreeDesc, opts...)}
 }
 
-// ParseRouteThree parses one entry of the bucket. It needs no fold.
+// ParseRouteThree parses one entry of the bucket. It needs no running node.
 func ParseRouteThree(r runtime.RawEntry) (RouteThreeEvent, *runtime.Rejection) {
 	return RouteThreeDesc.Parse(r)
 }

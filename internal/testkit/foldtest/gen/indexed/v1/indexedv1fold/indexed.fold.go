@@ -23,7 +23,7 @@ type (
 		*runtime.Table[HostKey, *indexedv1.Host]
 	}
 	// HostWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Host has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Host has its methods, and a write returns once reads on this node see it.
 	HostWriter struct {
 		*runtime.Writer[HostKey, *indexedv1.Host]
 	}
@@ -61,7 +61,7 @@ type (
 		*runtime.Table[HostNoteKey, *indexedv1.HostNote]
 	}
 	// HostNoteWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.HostNote has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.HostNote has its methods, and a write returns once reads on this node see it.
 	HostNoteWriter struct {
 		*runtime.Writer[HostNoteKey, *indexedv1.HostNote]
 	}
@@ -99,7 +99,7 @@ type (
 		*runtime.Table[TaggedKey, *indexedv1.Tagged]
 	}
 	// TaggedWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Tagged has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Tagged has its methods, and a write returns once reads on this node see it.
 	TaggedWriter struct {
 		*runtime.Writer[TaggedKey, *indexedv1.Tagged]
 	}
@@ -141,7 +141,7 @@ type (
 		*runtime.UnorderedTable[LeaseKey, *indexedv1.Lease]
 	}
 	// LeaseWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Lease has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Lease has its methods, and a write returns once reads on this node see it.
 	LeaseWriter struct {
 		*runtime.Writer[LeaseKey, *indexedv1.Lease]
 	}
@@ -179,7 +179,7 @@ type (
 		*runtime.Table[ModeKey, *indexedv1.Mode]
 	}
 	// ModeWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Mode has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Mode has its methods, and a write returns once reads on this node see it.
 	ModeWriter struct {
 		*runtime.Writer[ModeKey, *indexedv1.Mode]
 	}
@@ -217,7 +217,7 @@ type (
 		*runtime.Table[PlainKey, *indexedv1.Plain]
 	}
 	// PlainWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Plain has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Plain has its methods, and a write returns once reads on this node see it.
 	PlainWriter struct {
 		*runtime.Writer[PlainKey, *indexedv1.Plain]
 	}
@@ -255,7 +255,7 @@ type (
 		*runtime.Table[DocKey, *indexedv1.Doc]
 	}
 	// DocWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Doc has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Doc has its methods, and a write returns once reads on this node see it.
 	DocWriter struct {
 		*runtime.Writer[DocKey, *indexedv1.Doc]
 	}
@@ -293,7 +293,7 @@ type (
 		*runtime.Table[BlobKey, *indexedv1.Blob]
 	}
 	// BlobWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Blob has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Blob has its methods, and a write returns once reads on this node see it.
 	BlobWriter struct {
 		*runtime.KeyedWriter[BlobKey, *indexedv1.Blob]
 	}
@@ -386,7 +386,9 @@ func (t HostTable) GetRow(ctx context.Context, key HostKey) (HostRow, bool, erro
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(HostDesc), and on a table from At.
 func (t HostTable) Peek(key HostKey) (*indexedv1.Host, bool) { return t.Table.Peek(key) }
 
@@ -574,6 +576,16 @@ func (w HostWriter) Delete(ctx context.Context, key HostKey, opts ...runtime.Del
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w HostWriter) PutIn(batch *runtime.Batch, row *indexedv1.Host) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w HostWriter) CreateIn(batch *runtime.Batch, row *indexedv1.Host) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w HostWriter) UpdateIn(batch *runtime.Batch, row *indexedv1.Host, rev HostRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w HostWriter) DeleteIn(batch *runtime.Batch, key HostKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -596,7 +608,7 @@ func NewHostWriter(b runtime.Bucket, opts ...runtime.WriterOption) HostWriter {
 	return HostWriter{runtime.NewWriter(b, HostDesc, opts...)}
 }
 
-// ParseHost parses one entry of the bucket. It needs no fold.
+// ParseHost parses one entry of the bucket. It needs no running node.
 func ParseHost(r runtime.RawEntry) (HostEvent, *runtime.Rejection) { return HostDesc.Parse(r) }
 
 // WithHostHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -657,7 +669,9 @@ func (t HostNoteTable) GetRow(ctx context.Context, key HostNoteKey) (HostNoteRow
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(HostNoteDesc), and on a table from At.
 func (t HostNoteTable) Peek(key HostNoteKey) (*indexedv1.HostNote, bool) { return t.Table.Peek(key) }
 
@@ -751,6 +765,16 @@ func (w HostNoteWriter) PutIn(batch *runtime.Batch, row *indexedv1.HostNote) {
 	w.Writer.PutIn(batch, row)
 }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w HostNoteWriter) CreateIn(batch *runtime.Batch, row *indexedv1.HostNote) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w HostNoteWriter) UpdateIn(batch *runtime.Batch, row *indexedv1.HostNote, rev HostNoteRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w HostNoteWriter) DeleteIn(batch *runtime.Batch, key HostNoteKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -773,7 +797,7 @@ func NewHostNoteWriter(b runtime.Bucket, opts ...runtime.WriterOption) HostNoteW
 	return HostNoteWriter{runtime.NewWriter(b, HostNoteDesc, opts...)}
 }
 
-// ParseHostNote parses one entry of the bucket. It needs no fold.
+// ParseHostNote parses one entry of the bucket. It needs no running node.
 func ParseHostNote(r runtime.RawEntry) (HostNoteEvent, *runtime.Rejection) {
 	return HostNoteDesc.Parse(r)
 }
@@ -831,7 +855,9 @@ func (t TaggedTable) GetRow(ctx context.Context, key TaggedKey) (TaggedRow, bool
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(TaggedDesc), and on a table from At.
 func (t TaggedTable) Peek(key TaggedKey) (*indexedv1.Tagged, bool) { return t.Table.Peek(key) }
 
@@ -946,6 +972,16 @@ func (w TaggedWriter) Delete(ctx context.Context, key TaggedKey, opts ...runtime
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w TaggedWriter) PutIn(batch *runtime.Batch, row *indexedv1.Tagged) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w TaggedWriter) CreateIn(batch *runtime.Batch, row *indexedv1.Tagged) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w TaggedWriter) UpdateIn(batch *runtime.Batch, row *indexedv1.Tagged, rev TaggedRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w TaggedWriter) DeleteIn(batch *runtime.Batch, key TaggedKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -968,7 +1004,7 @@ func NewTaggedWriter(b runtime.Bucket, opts ...runtime.WriterOption) TaggedWrite
 	return TaggedWriter{runtime.NewWriter(b, TaggedDesc, opts...)}
 }
 
-// ParseTagged parses one entry of the bucket. It needs no fold.
+// ParseTagged parses one entry of the bucket. It needs no running node.
 func ParseTagged(r runtime.RawEntry) (TaggedEvent, *runtime.Rejection) { return TaggedDesc.Parse(r) }
 
 // WithTaggedHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -1039,7 +1075,9 @@ func (t LeaseTable) GetRow(ctx context.Context, key LeaseKey) (LeaseRow, bool, e
 	return t.UnorderedTable.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(LeaseDesc), and on a table from At.
 func (t LeaseTable) Peek(key LeaseKey) (*indexedv1.Lease, bool) { return t.UnorderedTable.Peek(key) }
 
@@ -1171,6 +1209,16 @@ func (w LeaseWriter) Delete(ctx context.Context, key LeaseKey, opts ...runtime.D
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w LeaseWriter) PutIn(batch *runtime.Batch, row *indexedv1.Lease) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w LeaseWriter) CreateIn(batch *runtime.Batch, row *indexedv1.Lease) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w LeaseWriter) UpdateIn(batch *runtime.Batch, row *indexedv1.Lease, rev LeaseRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w LeaseWriter) DeleteIn(batch *runtime.Batch, key LeaseKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -1193,7 +1241,7 @@ func NewLeaseWriter(b runtime.Bucket, opts ...runtime.WriterOption) LeaseWriter 
 	return LeaseWriter{runtime.NewWriter(b, LeaseDesc, opts...)}
 }
 
-// ParseLease parses one entry of the bucket. It needs no fold.
+// ParseLease parses one entry of the bucket. It needs no running node.
 func ParseLease(r runtime.RawEntry) (LeaseEvent, *runtime.Rejection) { return LeaseDesc.Parse(r) }
 
 // WithLeaseHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -1249,7 +1297,9 @@ func (t ModeTable) GetRow(ctx context.Context, key ModeKey) (ModeRow, bool, erro
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(ModeDesc), and on a table from At.
 func (t ModeTable) Peek(key ModeKey) (*indexedv1.Mode, bool) { return t.Table.Peek(key) }
 
@@ -1343,6 +1393,16 @@ func (w ModeWriter) Delete(ctx context.Context, key ModeKey, opts ...runtime.Del
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w ModeWriter) PutIn(batch *runtime.Batch, row *indexedv1.Mode) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w ModeWriter) CreateIn(batch *runtime.Batch, row *indexedv1.Mode) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w ModeWriter) UpdateIn(batch *runtime.Batch, row *indexedv1.Mode, rev ModeRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w ModeWriter) DeleteIn(batch *runtime.Batch, key ModeKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -1365,7 +1425,7 @@ func NewModeWriter(b runtime.Bucket, opts ...runtime.WriterOption) ModeWriter {
 	return ModeWriter{runtime.NewWriter(b, ModeDesc, opts...)}
 }
 
-// ParseMode parses one entry of the bucket. It needs no fold.
+// ParseMode parses one entry of the bucket. It needs no running node.
 func ParseMode(r runtime.RawEntry) (ModeEvent, *runtime.Rejection) { return ModeDesc.Parse(r) }
 
 // WithModeHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -1421,7 +1481,9 @@ func (t PlainTable) GetRow(ctx context.Context, key PlainKey) (PlainRow, bool, e
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(PlainDesc), and on a table from At.
 func (t PlainTable) Peek(key PlainKey) (*indexedv1.Plain, bool) { return t.Table.Peek(key) }
 
@@ -1496,6 +1558,16 @@ func (w PlainWriter) Delete(ctx context.Context, key PlainKey, opts ...runtime.D
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w PlainWriter) PutIn(batch *runtime.Batch, row *indexedv1.Plain) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w PlainWriter) CreateIn(batch *runtime.Batch, row *indexedv1.Plain) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w PlainWriter) UpdateIn(batch *runtime.Batch, row *indexedv1.Plain, rev PlainRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w PlainWriter) DeleteIn(batch *runtime.Batch, key PlainKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -1518,7 +1590,7 @@ func NewPlainWriter(b runtime.Bucket, opts ...runtime.WriterOption) PlainWriter 
 	return PlainWriter{runtime.NewWriter(b, PlainDesc, opts...)}
 }
 
-// ParsePlain parses one entry of the bucket. It needs no fold.
+// ParsePlain parses one entry of the bucket. It needs no running node.
 func ParsePlain(r runtime.RawEntry) (PlainEvent, *runtime.Rejection) { return PlainDesc.Parse(r) }
 
 // WithPlainHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -1574,7 +1646,9 @@ func (t DocTable) GetRow(ctx context.Context, key DocKey) (DocRow, bool, error) 
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(DocDesc), and on a table from At.
 func (t DocTable) Peek(key DocKey) (*indexedv1.Doc, bool) { return t.Table.Peek(key) }
 
@@ -1685,6 +1759,14 @@ func (w DocWriter) Delete(ctx context.Context, key DocKey, opts ...runtime.Delet
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w DocWriter) PutIn(batch *runtime.Batch, row *indexedv1.Doc) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w DocWriter) CreateIn(batch *runtime.Batch, row *indexedv1.Doc) { w.Writer.CreateIn(batch, row) }
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w DocWriter) UpdateIn(batch *runtime.Batch, row *indexedv1.Doc, rev DocRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w DocWriter) DeleteIn(batch *runtime.Batch, key DocKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -1707,7 +1789,7 @@ func NewDocWriter(b runtime.Bucket, opts ...runtime.WriterOption) DocWriter {
 	return DocWriter{runtime.NewWriter(b, DocDesc, opts...)}
 }
 
-// ParseDoc parses one entry of the bucket. It needs no fold.
+// ParseDoc parses one entry of the bucket. It needs no running node.
 func ParseDoc(r runtime.RawEntry) (DocEvent, *runtime.Rejection) { return DocDesc.Parse(r) }
 
 // WithDocHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -1758,7 +1840,9 @@ func (t BlobTable) GetRow(ctx context.Context, key BlobKey) (BlobRow, bool, erro
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(BlobDesc), and on a table from At.
 func (t BlobTable) Peek(key BlobKey) (*indexedv1.Blob, bool) { return t.Table.Peek(key) }
 
@@ -1846,6 +1930,16 @@ func (w BlobWriter) PutInAt(batch *runtime.Batch, key BlobKey, row *indexedv1.Bl
 	w.KeyedWriter.PutInAt(batch, key, row)
 }
 
+// CreateInAt adds a CreateAt to an atomic batch. Commit fails if the row exists.
+func (w BlobWriter) CreateInAt(batch *runtime.Batch, key BlobKey, row *indexedv1.Blob) {
+	w.KeyedWriter.CreateInAt(batch, key, row)
+}
+
+// UpdateInAt adds an UpdateAt to an atomic batch. Commit fails unless the row is at rev.
+func (w BlobWriter) UpdateInAt(batch *runtime.Batch, key BlobKey, row *indexedv1.Blob, rev BlobRev) {
+	w.KeyedWriter.UpdateInAt(batch, key, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w BlobWriter) DeleteIn(batch *runtime.Batch, key BlobKey, opts ...runtime.DeleteOption) {
 	w.KeyedWriter.DeleteIn(batch, key, opts...)
@@ -1868,7 +1962,7 @@ func NewBlobWriter(b runtime.Bucket, opts ...runtime.WriterOption) BlobWriter {
 	return BlobWriter{runtime.NewKeyedWriter(b, BlobDesc, opts...)}
 }
 
-// ParseBlob parses one entry of the bucket. It needs no fold.
+// ParseBlob parses one entry of the bucket. It needs no running node.
 func ParseBlob(r runtime.RawEntry) (BlobEvent, *runtime.Rejection) { return BlobDesc.Parse(r) }
 
 // WithBlobHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.

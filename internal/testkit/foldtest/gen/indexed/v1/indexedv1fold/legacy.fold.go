@@ -23,7 +23,7 @@ type (
 		*runtime.Table[LegacyKey, *indexedv1.Legacy]
 	}
 	// LegacyWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Legacy has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Legacy has its methods, and a write returns once reads on this node see it.
 	LegacyWriter struct {
 		*runtime.KeyedWriter[LegacyKey, *indexedv1.Legacy]
 	}
@@ -95,7 +95,9 @@ func (t LegacyTable) GetRow(ctx context.Context, key LegacyKey) (LegacyRow, bool
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(LegacyDesc), and on a table from At.
 func (t LegacyTable) Peek(key LegacyKey) (*indexedv1.Legacy, bool) { return t.Table.Peek(key) }
 
@@ -216,6 +218,16 @@ func (w LegacyWriter) PutInAt(batch *runtime.Batch, key LegacyKey, row *indexedv
 	w.KeyedWriter.PutInAt(batch, key, row)
 }
 
+// CreateInAt adds a CreateAt to an atomic batch. Commit fails if the row exists.
+func (w LegacyWriter) CreateInAt(batch *runtime.Batch, key LegacyKey, row *indexedv1.Legacy) {
+	w.KeyedWriter.CreateInAt(batch, key, row)
+}
+
+// UpdateInAt adds an UpdateAt to an atomic batch. Commit fails unless the row is at rev.
+func (w LegacyWriter) UpdateInAt(batch *runtime.Batch, key LegacyKey, row *indexedv1.Legacy, rev LegacyRev) {
+	w.KeyedWriter.UpdateInAt(batch, key, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w LegacyWriter) DeleteIn(batch *runtime.Batch, key LegacyKey, opts ...runtime.DeleteOption) {
 	w.KeyedWriter.DeleteIn(batch, key, opts...)
@@ -238,7 +250,7 @@ func NewLegacyWriter(b runtime.Bucket, opts ...runtime.WriterOption) LegacyWrite
 	return LegacyWriter{runtime.NewKeyedWriter(b, LegacyDesc, opts...)}
 }
 
-// ParseLegacy parses one entry of the bucket. It needs no fold.
+// ParseLegacy parses one entry of the bucket. It needs no running node.
 func ParseLegacy(r runtime.RawEntry) (LegacyEvent, *runtime.Rejection) { return LegacyDesc.Parse(r) }
 
 // WithLegacyHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.

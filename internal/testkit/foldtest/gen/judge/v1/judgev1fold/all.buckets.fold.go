@@ -61,7 +61,8 @@ type (
 		Legacy       LegacyReadWriter
 		LegacyFilled LegacyFilledReadWriter
 	}
-	// TextsReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// TextsReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [TextsTable] and [TextsWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, judgev1fold.Test)
@@ -70,7 +71,8 @@ type (
 		TextsTable
 		TextsWriter
 	}
-	// FilledTextsReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// FilledTextsReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [FilledTextsTable] and [FilledTextsWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, judgev1fold.Test)
@@ -79,7 +81,8 @@ type (
 		FilledTextsTable
 		FilledTextsWriter
 	}
-	// FilledHexReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// FilledHexReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [FilledHexTable] and [FilledHexWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, judgev1fold.Test)
@@ -88,7 +91,8 @@ type (
 		FilledHexTable
 		FilledHexWriter
 	}
-	// NumbersReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// NumbersReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [NumbersTable] and [NumbersWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, judgev1fold.Test)
@@ -97,7 +101,8 @@ type (
 		NumbersTable
 		NumbersWriter
 	}
-	// TimesReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// TimesReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [TimesTable] and [TimesWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, judgev1fold.Test)
@@ -106,7 +111,8 @@ type (
 		TimesTable
 		TimesWriter
 	}
-	// UuidsReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// UuidsReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [UuidsTable] and [UuidsWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, judgev1fold.Test)
@@ -115,7 +121,8 @@ type (
 		UuidsTable
 		UuidsWriter
 	}
-	// PlainReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// PlainReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [PlainTable] and [PlainWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, judgev1fold.Test)
@@ -124,7 +131,8 @@ type (
 		PlainTable
 		PlainWriter
 	}
-	// FilledKeysReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// FilledKeysReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [FilledKeysTable] and [FilledKeysWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, judgev1fold.Test)
@@ -133,7 +141,8 @@ type (
 		FilledKeysTable
 		FilledKeysWriter
 	}
-	// LeasesReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// LeasesReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [LeasesTable] and [LeasesWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, judgev1fold.Test)
@@ -142,7 +151,8 @@ type (
 		LeasesTable
 		LeasesWriter
 	}
-	// FilledLeasesReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// FilledLeasesReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [FilledLeasesTable] and [FilledLeasesWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, judgev1fold.Test)
@@ -151,7 +161,8 @@ type (
 		FilledLeasesTable
 		FilledLeasesWriter
 	}
-	// KeyOnlyReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// KeyOnlyReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [KeyOnlyTable] and [KeyOnlyWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, judgev1fold.Test)
@@ -160,7 +171,8 @@ type (
 		KeyOnlyTable
 		KeyOnlyWriter
 	}
-	// LazyReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// LazyReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [LazyTable] and [LazyWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, judgev1fold.Test)
@@ -169,7 +181,8 @@ type (
 		LazyTable
 		LazyWriter
 	}
-	// LegacyReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// LegacyReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [LegacyTable] and [LegacyWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, judgev1fold.Test)
@@ -178,7 +191,8 @@ type (
 		LegacyTable
 		LegacyWriter
 	}
-	// LegacyFilledReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// LegacyFilledReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [LegacyFilledTable] and [LegacyFilledWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, judgev1fold.Test)

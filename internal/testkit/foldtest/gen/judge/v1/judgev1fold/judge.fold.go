@@ -23,7 +23,7 @@ type (
 		*runtime.Table[TextsKey, *judgev1.Texts]
 	}
 	// TextsWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Texts has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Texts has its methods, and a write returns once reads on this node see it.
 	TextsWriter struct {
 		*runtime.Writer[TextsKey, *judgev1.Texts]
 	}
@@ -61,7 +61,7 @@ type (
 		*runtime.Table[FilledTextsKey, *judgev1.FilledTexts]
 	}
 	// FilledTextsWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.FilledTexts has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.FilledTexts has its methods, and a write returns once reads on this node see it.
 	FilledTextsWriter struct {
 		*runtime.Writer[FilledTextsKey, *judgev1.FilledTexts]
 	}
@@ -99,7 +99,7 @@ type (
 		*runtime.Table[FilledHexKey, *judgev1.FilledHex]
 	}
 	// FilledHexWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.FilledHex has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.FilledHex has its methods, and a write returns once reads on this node see it.
 	FilledHexWriter struct {
 		*runtime.Writer[FilledHexKey, *judgev1.FilledHex]
 	}
@@ -146,7 +146,7 @@ type (
 		*runtime.Table[NumbersKey, *judgev1.Numbers]
 	}
 	// NumbersWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Numbers has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Numbers has its methods, and a write returns once reads on this node see it.
 	NumbersWriter struct {
 		*runtime.Writer[NumbersKey, *judgev1.Numbers]
 	}
@@ -263,7 +263,9 @@ func (t TextsTable) GetRow(ctx context.Context, key TextsKey) (TextsRow, bool, e
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(TextsDesc), and on a table from At.
 func (t TextsTable) Peek(key TextsKey) (*judgev1.Texts, bool) { return t.Table.Peek(key) }
 
@@ -338,6 +340,16 @@ func (w TextsWriter) Delete(ctx context.Context, key TextsKey, opts ...runtime.D
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w TextsWriter) PutIn(batch *runtime.Batch, row *judgev1.Texts) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w TextsWriter) CreateIn(batch *runtime.Batch, row *judgev1.Texts) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w TextsWriter) UpdateIn(batch *runtime.Batch, row *judgev1.Texts, rev TextsRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w TextsWriter) DeleteIn(batch *runtime.Batch, key TextsKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -360,7 +372,7 @@ func NewTextsWriter(b runtime.Bucket, opts ...runtime.WriterOption) TextsWriter 
 	return TextsWriter{runtime.NewWriter(b, TextsDesc, opts...)}
 }
 
-// ParseTexts parses one entry of the bucket. It needs no fold.
+// ParseTexts parses one entry of the bucket. It needs no running node.
 func ParseTexts(r runtime.RawEntry) (TextsEvent, *runtime.Rejection) { return TextsDesc.Parse(r) }
 
 // WithTextsHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -456,7 +468,9 @@ func (t FilledTextsTable) GetRow(ctx context.Context, key FilledTextsKey) (Fille
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(FilledTextsDesc), and on a table from At.
 func (t FilledTextsTable) Peek(key FilledTextsKey) (*judgev1.FilledTexts, bool) {
 	return t.Table.Peek(key)
@@ -537,6 +551,16 @@ func (w FilledTextsWriter) PutIn(batch *runtime.Batch, row *judgev1.FilledTexts)
 	w.Writer.PutIn(batch, row)
 }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w FilledTextsWriter) CreateIn(batch *runtime.Batch, row *judgev1.FilledTexts) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w FilledTextsWriter) UpdateIn(batch *runtime.Batch, row *judgev1.FilledTexts, rev FilledTextsRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w FilledTextsWriter) DeleteIn(batch *runtime.Batch, key FilledTextsKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -559,7 +583,7 @@ func NewFilledTextsWriter(b runtime.Bucket, opts ...runtime.WriterOption) Filled
 	return FilledTextsWriter{runtime.NewWriter(b, FilledTextsDesc, opts...)}
 }
 
-// ParseFilledTexts parses one entry of the bucket. It needs no fold.
+// ParseFilledTexts parses one entry of the bucket. It needs no running node.
 func ParseFilledTexts(r runtime.RawEntry) (FilledTextsEvent, *runtime.Rejection) {
 	return FilledTextsDesc.Parse(r)
 }
@@ -621,7 +645,9 @@ func (t FilledHexTable) GetRow(ctx context.Context, key FilledHexKey) (FilledHex
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(FilledHexDesc), and on a table from At.
 func (t FilledHexTable) Peek(key FilledHexKey) (*judgev1.FilledHex, bool) { return t.Table.Peek(key) }
 
@@ -698,6 +724,16 @@ func (w FilledHexWriter) PutIn(batch *runtime.Batch, row *judgev1.FilledHex) {
 	w.Writer.PutIn(batch, row)
 }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w FilledHexWriter) CreateIn(batch *runtime.Batch, row *judgev1.FilledHex) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w FilledHexWriter) UpdateIn(batch *runtime.Batch, row *judgev1.FilledHex, rev FilledHexRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w FilledHexWriter) DeleteIn(batch *runtime.Batch, key FilledHexKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -720,7 +756,7 @@ func NewFilledHexWriter(b runtime.Bucket, opts ...runtime.WriterOption) FilledHe
 	return FilledHexWriter{runtime.NewWriter(b, FilledHexDesc, opts...)}
 }
 
-// ParseFilledHex parses one entry of the bucket. It needs no fold.
+// ParseFilledHex parses one entry of the bucket. It needs no running node.
 func ParseFilledHex(r runtime.RawEntry) (FilledHexEvent, *runtime.Rejection) {
 	return FilledHexDesc.Parse(r)
 }
@@ -822,7 +858,9 @@ func (t NumbersTable) GetRow(ctx context.Context, key NumbersKey) (NumbersRow, b
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(NumbersDesc), and on a table from At.
 func (t NumbersTable) Peek(key NumbersKey) (*judgev1.Numbers, bool) { return t.Table.Peek(key) }
 
@@ -897,6 +935,16 @@ func (w NumbersWriter) Delete(ctx context.Context, key NumbersKey, opts ...runti
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w NumbersWriter) PutIn(batch *runtime.Batch, row *judgev1.Numbers) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w NumbersWriter) CreateIn(batch *runtime.Batch, row *judgev1.Numbers) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w NumbersWriter) UpdateIn(batch *runtime.Batch, row *judgev1.Numbers, rev NumbersRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w NumbersWriter) DeleteIn(batch *runtime.Batch, key NumbersKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -919,7 +967,7 @@ func NewNumbersWriter(b runtime.Bucket, opts ...runtime.WriterOption) NumbersWri
 	return NumbersWriter{runtime.NewWriter(b, NumbersDesc, opts...)}
 }
 
-// ParseNumbers parses one entry of the bucket. It needs no fold.
+// ParseNumbers parses one entry of the bucket. It needs no running node.
 func ParseNumbers(r runtime.RawEntry) (NumbersEvent, *runtime.Rejection) { return NumbersDesc.Parse(r) }
 
 // WithNumbersHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.

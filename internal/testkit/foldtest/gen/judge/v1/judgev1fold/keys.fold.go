@@ -27,7 +27,7 @@ type (
 		*runtime.Table[TimesKey, *judgev1.Times]
 	}
 	// TimesWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Times has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Times has its methods, and a write returns once reads on this node see it.
 	TimesWriter struct {
 		*runtime.Writer[TimesKey, *judgev1.Times]
 	}
@@ -65,7 +65,7 @@ type (
 		*runtime.Table[UuidsKey, *judgev1.Uuids]
 	}
 	// UuidsWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Uuids has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Uuids has its methods, and a write returns once reads on this node see it.
 	UuidsWriter struct {
 		*runtime.Writer[UuidsKey, *judgev1.Uuids]
 	}
@@ -110,7 +110,7 @@ type (
 		*runtime.UnorderedTable[PlainKey, *judgev1.Plain]
 	}
 	// PlainWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Plain has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Plain has its methods, and a write returns once reads on this node see it.
 	PlainWriter struct {
 		*runtime.Writer[PlainKey, *judgev1.Plain]
 	}
@@ -154,7 +154,7 @@ type (
 		*runtime.UnorderedTable[FilledKeysKey, *judgev1.FilledKeys]
 	}
 	// FilledKeysWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.FilledKeys has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.FilledKeys has its methods, and a write returns once reads on this node see it.
 	FilledKeysWriter struct {
 		*runtime.Writer[FilledKeysKey, *judgev1.FilledKeys]
 	}
@@ -196,7 +196,7 @@ type (
 		*runtime.Table[LeasesKey, *judgev1.Leases]
 	}
 	// LeasesWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Leases has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Leases has its methods, and a write returns once reads on this node see it.
 	LeasesWriter struct {
 		*runtime.KeyedWriter[LeasesKey, *judgev1.Leases]
 	}
@@ -234,7 +234,7 @@ type (
 		*runtime.Table[FilledLeasesKey, *judgev1.FilledLeases]
 	}
 	// FilledLeasesWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.FilledLeases has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.FilledLeases has its methods, and a write returns once reads on this node see it.
 	FilledLeasesWriter struct {
 		*runtime.KeyedWriter[FilledLeasesKey, *judgev1.FilledLeases]
 	}
@@ -272,7 +272,7 @@ type (
 		*runtime.Table[KeyOnlyKey, *judgev1.KeyOnly]
 	}
 	// KeyOnlyWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.KeyOnly has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.KeyOnly has its methods, and a write returns once reads on this node see it.
 	KeyOnlyWriter struct {
 		*runtime.KeyedWriter[KeyOnlyKey, *judgev1.KeyOnly]
 	}
@@ -391,7 +391,9 @@ func (t TimesTable) GetRow(ctx context.Context, key TimesKey) (TimesRow, bool, e
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(TimesDesc), and on a table from At.
 func (t TimesTable) Peek(key TimesKey) (*judgev1.Times, bool) { return t.Table.Peek(key) }
 
@@ -466,6 +468,16 @@ func (w TimesWriter) Delete(ctx context.Context, key TimesKey, opts ...runtime.D
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w TimesWriter) PutIn(batch *runtime.Batch, row *judgev1.Times) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w TimesWriter) CreateIn(batch *runtime.Batch, row *judgev1.Times) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w TimesWriter) UpdateIn(batch *runtime.Batch, row *judgev1.Times, rev TimesRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w TimesWriter) DeleteIn(batch *runtime.Batch, key TimesKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -488,7 +500,7 @@ func NewTimesWriter(b runtime.Bucket, opts ...runtime.WriterOption) TimesWriter 
 	return TimesWriter{runtime.NewWriter(b, TimesDesc, opts...)}
 }
 
-// ParseTimes parses one entry of the bucket. It needs no fold.
+// ParseTimes parses one entry of the bucket. It needs no running node.
 func ParseTimes(r runtime.RawEntry) (TimesEvent, *runtime.Rejection) { return TimesDesc.Parse(r) }
 
 // WithTimesHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -552,7 +564,9 @@ func (t UuidsTable) GetRow(ctx context.Context, key UuidsKey) (UuidsRow, bool, e
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(UuidsDesc), and on a table from At.
 func (t UuidsTable) Peek(key UuidsKey) (*judgev1.Uuids, bool) { return t.Table.Peek(key) }
 
@@ -627,6 +641,16 @@ func (w UuidsWriter) Delete(ctx context.Context, key UuidsKey, opts ...runtime.D
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w UuidsWriter) PutIn(batch *runtime.Batch, row *judgev1.Uuids) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w UuidsWriter) CreateIn(batch *runtime.Batch, row *judgev1.Uuids) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w UuidsWriter) UpdateIn(batch *runtime.Batch, row *judgev1.Uuids, rev UuidsRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w UuidsWriter) DeleteIn(batch *runtime.Batch, key UuidsKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -649,7 +673,7 @@ func NewUuidsWriter(b runtime.Bucket, opts ...runtime.WriterOption) UuidsWriter 
 	return UuidsWriter{runtime.NewWriter(b, UuidsDesc, opts...)}
 }
 
-// ParseUuids parses one entry of the bucket. It needs no fold.
+// ParseUuids parses one entry of the bucket. It needs no running node.
 func ParseUuids(r runtime.RawEntry) (UuidsEvent, *runtime.Rejection) { return UuidsDesc.Parse(r) }
 
 // WithUuidsHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -736,7 +760,9 @@ func (t PlainTable) GetRow(ctx context.Context, key PlainKey) (PlainRow, bool, e
 	return t.UnorderedTable.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(PlainDesc), and on a table from At.
 func (t PlainTable) Peek(key PlainKey) (*judgev1.Plain, bool) { return t.UnorderedTable.Peek(key) }
 
@@ -806,6 +832,16 @@ func (w PlainWriter) Delete(ctx context.Context, key PlainKey, opts ...runtime.D
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w PlainWriter) PutIn(batch *runtime.Batch, row *judgev1.Plain) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w PlainWriter) CreateIn(batch *runtime.Batch, row *judgev1.Plain) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w PlainWriter) UpdateIn(batch *runtime.Batch, row *judgev1.Plain, rev PlainRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w PlainWriter) DeleteIn(batch *runtime.Batch, key PlainKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -828,7 +864,7 @@ func NewPlainWriter(b runtime.Bucket, opts ...runtime.WriterOption) PlainWriter 
 	return PlainWriter{runtime.NewWriter(b, PlainDesc, opts...)}
 }
 
-// ParsePlain parses one entry of the bucket. It needs no fold.
+// ParsePlain parses one entry of the bucket. It needs no running node.
 func ParsePlain(r runtime.RawEntry) (PlainEvent, *runtime.Rejection) { return PlainDesc.Parse(r) }
 
 // WithPlainHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -922,7 +958,9 @@ func (t FilledKeysTable) GetRow(ctx context.Context, key FilledKeysKey) (FilledK
 	return t.UnorderedTable.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(FilledKeysDesc), and on a table from At.
 func (t FilledKeysTable) Peek(key FilledKeysKey) (*judgev1.FilledKeys, bool) {
 	return t.UnorderedTable.Peek(key)
@@ -998,6 +1036,16 @@ func (w FilledKeysWriter) PutIn(batch *runtime.Batch, row *judgev1.FilledKeys) {
 	w.Writer.PutIn(batch, row)
 }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w FilledKeysWriter) CreateIn(batch *runtime.Batch, row *judgev1.FilledKeys) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w FilledKeysWriter) UpdateIn(batch *runtime.Batch, row *judgev1.FilledKeys, rev FilledKeysRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w FilledKeysWriter) DeleteIn(batch *runtime.Batch, key FilledKeysKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -1020,7 +1068,7 @@ func NewFilledKeysWriter(b runtime.Bucket, opts ...runtime.WriterOption) FilledK
 	return FilledKeysWriter{runtime.NewWriter(b, FilledKeysDesc, opts...)}
 }
 
-// ParseFilledKeys parses one entry of the bucket. It needs no fold.
+// ParseFilledKeys parses one entry of the bucket. It needs no running node.
 func ParseFilledKeys(r runtime.RawEntry) (FilledKeysEvent, *runtime.Rejection) {
 	return FilledKeysDesc.Parse(r)
 }
@@ -1092,7 +1140,9 @@ func (t LeasesTable) GetRow(ctx context.Context, key LeasesKey) (LeasesRow, bool
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(LeasesDesc), and on a table from At.
 func (t LeasesTable) Peek(key LeasesKey) (*judgev1.Leases, bool) { return t.Table.Peek(key) }
 
@@ -1169,6 +1219,16 @@ func (w LeasesWriter) PutInAt(batch *runtime.Batch, key LeasesKey, row *judgev1.
 	w.KeyedWriter.PutInAt(batch, key, row)
 }
 
+// CreateInAt adds a CreateAt to an atomic batch. Commit fails if the row exists.
+func (w LeasesWriter) CreateInAt(batch *runtime.Batch, key LeasesKey, row *judgev1.Leases) {
+	w.KeyedWriter.CreateInAt(batch, key, row)
+}
+
+// UpdateInAt adds an UpdateAt to an atomic batch. Commit fails unless the row is at rev.
+func (w LeasesWriter) UpdateInAt(batch *runtime.Batch, key LeasesKey, row *judgev1.Leases, rev LeasesRev) {
+	w.KeyedWriter.UpdateInAt(batch, key, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w LeasesWriter) DeleteIn(batch *runtime.Batch, key LeasesKey, opts ...runtime.DeleteOption) {
 	w.KeyedWriter.DeleteIn(batch, key, opts...)
@@ -1191,7 +1251,7 @@ func NewLeasesWriter(b runtime.Bucket, opts ...runtime.WriterOption) LeasesWrite
 	return LeasesWriter{runtime.NewKeyedWriter(b, LeasesDesc, opts...)}
 }
 
-// ParseLeases parses one entry of the bucket. It needs no fold.
+// ParseLeases parses one entry of the bucket. It needs no running node.
 func ParseLeases(r runtime.RawEntry) (LeasesEvent, *runtime.Rejection) { return LeasesDesc.Parse(r) }
 
 // WithLeasesHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -1247,7 +1307,9 @@ func (t FilledLeasesTable) GetRow(ctx context.Context, key FilledLeasesKey) (Fil
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(FilledLeasesDesc), and on a table from At.
 func (t FilledLeasesTable) Peek(key FilledLeasesKey) (*judgev1.FilledLeases, bool) {
 	return t.Table.Peek(key)
@@ -1328,6 +1390,16 @@ func (w FilledLeasesWriter) PutInAt(batch *runtime.Batch, key FilledLeasesKey, r
 	w.KeyedWriter.PutInAt(batch, key, row)
 }
 
+// CreateInAt adds a CreateAt to an atomic batch. Commit fails if the row exists.
+func (w FilledLeasesWriter) CreateInAt(batch *runtime.Batch, key FilledLeasesKey, row *judgev1.FilledLeases) {
+	w.KeyedWriter.CreateInAt(batch, key, row)
+}
+
+// UpdateInAt adds an UpdateAt to an atomic batch. Commit fails unless the row is at rev.
+func (w FilledLeasesWriter) UpdateInAt(batch *runtime.Batch, key FilledLeasesKey, row *judgev1.FilledLeases, rev FilledLeasesRev) {
+	w.KeyedWriter.UpdateInAt(batch, key, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w FilledLeasesWriter) DeleteIn(batch *runtime.Batch, key FilledLeasesKey, opts ...runtime.DeleteOption) {
 	w.KeyedWriter.DeleteIn(batch, key, opts...)
@@ -1350,7 +1422,7 @@ func NewFilledLeasesWriter(b runtime.Bucket, opts ...runtime.WriterOption) Fille
 	return FilledLeasesWriter{runtime.NewKeyedWriter(b, FilledLeasesDesc, opts...)}
 }
 
-// ParseFilledLeases parses one entry of the bucket. It needs no fold.
+// ParseFilledLeases parses one entry of the bucket. It needs no running node.
 func ParseFilledLeases(r runtime.RawEntry) (FilledLeasesEvent, *runtime.Rejection) {
 	return FilledLeasesDesc.Parse(r)
 }
@@ -1418,7 +1490,9 @@ func (t KeyOnlyTable) GetRow(ctx context.Context, key KeyOnlyKey) (KeyOnlyRow, b
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(KeyOnlyDesc), and on a table from At.
 func (t KeyOnlyTable) Peek(key KeyOnlyKey) (*judgev1.KeyOnly, bool) { return t.Table.Peek(key) }
 
@@ -1495,6 +1569,16 @@ func (w KeyOnlyWriter) PutInAt(batch *runtime.Batch, key KeyOnlyKey, row *judgev
 	w.KeyedWriter.PutInAt(batch, key, row)
 }
 
+// CreateInAt adds a CreateAt to an atomic batch. Commit fails if the row exists.
+func (w KeyOnlyWriter) CreateInAt(batch *runtime.Batch, key KeyOnlyKey, row *judgev1.KeyOnly) {
+	w.KeyedWriter.CreateInAt(batch, key, row)
+}
+
+// UpdateInAt adds an UpdateAt to an atomic batch. Commit fails unless the row is at rev.
+func (w KeyOnlyWriter) UpdateInAt(batch *runtime.Batch, key KeyOnlyKey, row *judgev1.KeyOnly, rev KeyOnlyRev) {
+	w.KeyedWriter.UpdateInAt(batch, key, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w KeyOnlyWriter) DeleteIn(batch *runtime.Batch, key KeyOnlyKey, opts ...runtime.DeleteOption) {
 	w.KeyedWriter.DeleteIn(batch, key, opts...)
@@ -1517,7 +1601,7 @@ func NewKeyOnlyWriter(b runtime.Bucket, opts ...runtime.WriterOption) KeyOnlyWri
 	return KeyOnlyWriter{runtime.NewKeyedWriter(b, KeyOnlyDesc, opts...)}
 }
 
-// ParseKeyOnly parses one entry of the bucket. It needs no fold.
+// ParseKeyOnly parses one entry of the bucket. It needs no running node.
 func ParseKeyOnly(r runtime.RawEntry) (KeyOnlyEvent, *runtime.Rejection) { return KeyOnlyDesc.Parse(r) }
 
 // WithKeyOnlyHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.

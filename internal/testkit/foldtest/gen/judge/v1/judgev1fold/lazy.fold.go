@@ -26,7 +26,7 @@ type (
 		*runtime.Table[LazyKey, *judgev1.Lazy]
 	}
 	// LazyWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Lazy has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Lazy has its methods, and a write returns once reads on this node see it.
 	LazyWriter struct {
 		*runtime.Writer[LazyKey, *judgev1.Lazy]
 	}
@@ -95,7 +95,9 @@ func (t LazyTable) GetRow(ctx context.Context, key LazyKey) (LazyRow, bool, erro
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(LazyDesc), and on a table from At.
 func (t LazyTable) Peek(key LazyKey) (*judgev1.Lazy, bool) { return t.Table.Peek(key) }
 
@@ -170,6 +172,14 @@ func (w LazyWriter) Delete(ctx context.Context, key LazyKey, opts ...runtime.Del
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w LazyWriter) PutIn(batch *runtime.Batch, row *judgev1.Lazy) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w LazyWriter) CreateIn(batch *runtime.Batch, row *judgev1.Lazy) { w.Writer.CreateIn(batch, row) }
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w LazyWriter) UpdateIn(batch *runtime.Batch, row *judgev1.Lazy, rev LazyRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w LazyWriter) DeleteIn(batch *runtime.Batch, key LazyKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -192,7 +202,7 @@ func NewLazyWriter(b runtime.Bucket, opts ...runtime.WriterOption) LazyWriter {
 	return LazyWriter{runtime.NewWriter(b, LazyDesc, opts...)}
 }
 
-// ParseLazy parses one entry of the bucket. It needs no fold.
+// ParseLazy parses one entry of the bucket. It needs no running node.
 func ParseLazy(r runtime.RawEntry) (LazyEvent, *runtime.Rejection) { return LazyDesc.Parse(r) }
 
 // WithLazyHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.

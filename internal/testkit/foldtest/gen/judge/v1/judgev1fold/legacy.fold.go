@@ -28,7 +28,7 @@ type (
 		*runtime.Table[LegacyKey, *judgev1.Legacy]
 	}
 	// LegacyWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Legacy has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Legacy has its methods, and a write returns once reads on this node see it.
 	LegacyWriter struct {
 		*runtime.Writer[LegacyKey, *judgev1.Legacy]
 	}
@@ -69,7 +69,7 @@ type (
 		*runtime.Table[LegacyFilledKey, *judgev1.LegacyFilled]
 	}
 	// LegacyFilledWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.LegacyFilled has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.LegacyFilled has its methods, and a write returns once reads on this node see it.
 	LegacyFilledWriter struct {
 		*runtime.Writer[LegacyFilledKey, *judgev1.LegacyFilled]
 	}
@@ -160,7 +160,9 @@ func (t LegacyTable) GetRow(ctx context.Context, key LegacyKey) (LegacyRow, bool
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(LegacyDesc), and on a table from At.
 func (t LegacyTable) Peek(key LegacyKey) (*judgev1.Legacy, bool) { return t.Table.Peek(key) }
 
@@ -235,6 +237,16 @@ func (w LegacyWriter) Delete(ctx context.Context, key LegacyKey, opts ...runtime
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w LegacyWriter) PutIn(batch *runtime.Batch, row *judgev1.Legacy) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w LegacyWriter) CreateIn(batch *runtime.Batch, row *judgev1.Legacy) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w LegacyWriter) UpdateIn(batch *runtime.Batch, row *judgev1.Legacy, rev LegacyRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w LegacyWriter) DeleteIn(batch *runtime.Batch, key LegacyKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -257,7 +269,7 @@ func NewLegacyWriter(b runtime.Bucket, opts ...runtime.WriterOption) LegacyWrite
 	return LegacyWriter{runtime.NewWriter(b, LegacyDesc, opts...)}
 }
 
-// ParseLegacy parses one entry of the bucket. It needs no fold.
+// ParseLegacy parses one entry of the bucket. It needs no running node.
 func ParseLegacy(r runtime.RawEntry) (LegacyEvent, *runtime.Rejection) { return LegacyDesc.Parse(r) }
 
 // WithLegacyHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -321,7 +333,9 @@ func (t LegacyFilledTable) GetRow(ctx context.Context, key LegacyFilledKey) (Leg
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(LegacyFilledDesc), and on a table from At.
 func (t LegacyFilledTable) Peek(key LegacyFilledKey) (*judgev1.LegacyFilled, bool) {
 	return t.Table.Peek(key)
@@ -402,6 +416,16 @@ func (w LegacyFilledWriter) PutIn(batch *runtime.Batch, row *judgev1.LegacyFille
 	w.Writer.PutIn(batch, row)
 }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w LegacyFilledWriter) CreateIn(batch *runtime.Batch, row *judgev1.LegacyFilled) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w LegacyFilledWriter) UpdateIn(batch *runtime.Batch, row *judgev1.LegacyFilled, rev LegacyFilledRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w LegacyFilledWriter) DeleteIn(batch *runtime.Batch, key LegacyFilledKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -424,7 +448,7 @@ func NewLegacyFilledWriter(b runtime.Bucket, opts ...runtime.WriterOption) Legac
 	return LegacyFilledWriter{runtime.NewWriter(b, LegacyFilledDesc, opts...)}
 }
 
-// ParseLegacyFilled parses one entry of the bucket. It needs no fold.
+// ParseLegacyFilled parses one entry of the bucket. It needs no running node.
 func ParseLegacyFilled(r runtime.RawEntry) (LegacyFilledEvent, *runtime.Rejection) {
 	return LegacyFilledDesc.Parse(r)
 }

@@ -25,7 +25,8 @@ type (
 		Route   RouteReadWriter
 		Backend BackendReadWriter
 	}
-	// RouteReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// RouteReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [RouteTable] and [RouteWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, lbv1fold.Edge)
@@ -34,7 +35,8 @@ type (
 		RouteTable
 		RouteWriter
 	}
-	// BackendReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// BackendReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [BackendTable] and [BackendWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, lbv1fold.Edge)

@@ -22,7 +22,7 @@ type (
 		*runtime.Table[RouteKey, *lbv1.Route]
 	}
 	// RouteWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Route has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Route has its methods, and a write returns once reads on this node see it.
 	RouteWriter struct {
 		*runtime.Writer[RouteKey, *lbv1.Route]
 	}
@@ -59,7 +59,7 @@ type (
 		*runtime.Table[BackendKey, *lbv1.Backend]
 	}
 	// BackendWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Backend has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Backend has its methods, and a write returns once reads on this node see it.
 	BackendWriter struct {
 		*runtime.Writer[BackendKey, *lbv1.Backend]
 	}
@@ -127,7 +127,9 @@ func (t RouteTable) GetRow(ctx context.Context, key RouteKey) (RouteRow, bool, e
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(RouteDesc), and on a table from At.
 func (t RouteTable) Peek(key RouteKey) (*lbv1.Route, bool) { return t.Table.Peek(key) }
 
@@ -202,6 +204,14 @@ func (w RouteWriter) Delete(ctx context.Context, key RouteKey, opts ...runtime.D
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w RouteWriter) PutIn(batch *runtime.Batch, row *lbv1.Route) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w RouteWriter) CreateIn(batch *runtime.Batch, row *lbv1.Route) { w.Writer.CreateIn(batch, row) }
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w RouteWriter) UpdateIn(batch *runtime.Batch, row *lbv1.Route, rev RouteRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w RouteWriter) DeleteIn(batch *runtime.Batch, key RouteKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -224,7 +234,7 @@ func NewRouteWriter(b runtime.Bucket, opts ...runtime.WriterOption) RouteWriter 
 	return RouteWriter{runtime.NewWriter(b, RouteDesc, opts...)}
 }
 
-// ParseRoute parses one entry of the bucket. It needs no fold.
+// ParseRoute parses one entry of the bucket. It needs no running node.
 func ParseRoute(r runtime.RawEntry) (RouteEvent, *runtime.Rejection) { return RouteDesc.Parse(r) }
 
 // WithRouteHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -280,7 +290,9 @@ func (t BackendTable) GetRow(ctx context.Context, key BackendKey) (BackendRow, b
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(BackendDesc), and on a table from At.
 func (t BackendTable) Peek(key BackendKey) (*lbv1.Backend, bool) { return t.Table.Peek(key) }
 
@@ -355,6 +367,16 @@ func (w BackendWriter) Delete(ctx context.Context, key BackendKey, opts ...runti
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w BackendWriter) PutIn(batch *runtime.Batch, row *lbv1.Backend) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w BackendWriter) CreateIn(batch *runtime.Batch, row *lbv1.Backend) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w BackendWriter) UpdateIn(batch *runtime.Batch, row *lbv1.Backend, rev BackendRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w BackendWriter) DeleteIn(batch *runtime.Batch, key BackendKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -377,7 +399,7 @@ func NewBackendWriter(b runtime.Bucket, opts ...runtime.WriterOption) BackendWri
 	return BackendWriter{runtime.NewWriter(b, BackendDesc, opts...)}
 }
 
-// ParseBackend parses one entry of the bucket. It needs no fold.
+// ParseBackend parses one entry of the bucket. It needs no running node.
 func ParseBackend(r runtime.RawEntry) (BackendEvent, *runtime.Rejection) { return BackendDesc.Parse(r) }
 
 // WithBackendHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.

@@ -36,7 +36,8 @@ type (
 	ControlTables struct {
 		Order OrderReadWriter
 	}
-	// OrderReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// OrderReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [OrderTable] and [OrderWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, lifev1fold.Control)
@@ -59,7 +60,8 @@ type (
 	EdgeTables struct {
 		Item ItemReadWriter
 	}
-	// ItemReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// ItemReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [ItemTable] and [ItemWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, lifev1fold.Edge)
@@ -82,7 +84,8 @@ type (
 	RegistryTables struct {
 		Tunnel TunnelReadWriter
 	}
-	// TunnelReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// TunnelReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [TunnelTable] and [TunnelWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, lifev1fold.Registry)

@@ -23,7 +23,7 @@ type (
 		*runtime.Table[ItemKey, *lifev1.Item]
 	}
 	// ItemWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Item has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Item has its methods, and a write returns once reads on this node see it.
 	ItemWriter struct {
 		*runtime.Writer[ItemKey, *lifev1.Item]
 	}
@@ -61,7 +61,7 @@ type (
 		*runtime.Table[TunnelKey, *lifev1.Tunnel]
 	}
 	// TunnelWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Tunnel has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Tunnel has its methods, and a write returns once reads on this node see it.
 	TunnelWriter struct {
 		*runtime.Writer[TunnelKey, *lifev1.Tunnel]
 	}
@@ -99,7 +99,7 @@ type (
 		*runtime.Table[OrderKey, *lifev1.Order]
 	}
 	// OrderWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Order has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Order has its methods, and a write returns once reads on this node see it.
 	OrderWriter struct {
 		*runtime.Writer[OrderKey, *lifev1.Order]
 	}
@@ -179,7 +179,9 @@ func (t ItemTable) GetRow(ctx context.Context, key ItemKey) (ItemRow, bool, erro
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(ItemDesc), and on a table from At.
 func (t ItemTable) Peek(key ItemKey) (*lifev1.Item, bool) { return t.Table.Peek(key) }
 
@@ -288,6 +290,14 @@ func (w ItemWriter) Delete(ctx context.Context, key ItemKey, opts ...runtime.Del
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w ItemWriter) PutIn(batch *runtime.Batch, row *lifev1.Item) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w ItemWriter) CreateIn(batch *runtime.Batch, row *lifev1.Item) { w.Writer.CreateIn(batch, row) }
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w ItemWriter) UpdateIn(batch *runtime.Batch, row *lifev1.Item, rev ItemRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w ItemWriter) DeleteIn(batch *runtime.Batch, key ItemKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -310,7 +320,7 @@ func NewItemWriter(b runtime.Bucket, opts ...runtime.WriterOption) ItemWriter {
 	return ItemWriter{runtime.NewWriter(b, ItemDesc, opts...)}
 }
 
-// ParseItem parses one entry of the bucket. It needs no fold.
+// ParseItem parses one entry of the bucket. It needs no running node.
 func ParseItem(r runtime.RawEntry) (ItemEvent, *runtime.Rejection) { return ItemDesc.Parse(r) }
 
 // WithItemHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -371,7 +381,9 @@ func (t TunnelTable) GetRow(ctx context.Context, key TunnelKey) (TunnelRow, bool
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(TunnelDesc), and on a table from At.
 func (t TunnelTable) Peek(key TunnelKey) (*lifev1.Tunnel, bool) { return t.Table.Peek(key) }
 
@@ -446,6 +458,16 @@ func (w TunnelWriter) Delete(ctx context.Context, key TunnelKey, opts ...runtime
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w TunnelWriter) PutIn(batch *runtime.Batch, row *lifev1.Tunnel) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w TunnelWriter) CreateIn(batch *runtime.Batch, row *lifev1.Tunnel) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w TunnelWriter) UpdateIn(batch *runtime.Batch, row *lifev1.Tunnel, rev TunnelRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w TunnelWriter) DeleteIn(batch *runtime.Batch, key TunnelKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -468,7 +490,7 @@ func NewTunnelWriter(b runtime.Bucket, opts ...runtime.WriterOption) TunnelWrite
 	return TunnelWriter{runtime.NewWriter(b, TunnelDesc, opts...)}
 }
 
-// ParseTunnel parses one entry of the bucket. It needs no fold.
+// ParseTunnel parses one entry of the bucket. It needs no running node.
 func ParseTunnel(r runtime.RawEntry) (TunnelEvent, *runtime.Rejection) { return TunnelDesc.Parse(r) }
 
 // WithTunnelHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -527,7 +549,9 @@ func (t OrderTable) GetRow(ctx context.Context, key OrderKey) (OrderRow, bool, e
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(OrderDesc), and on a table from At.
 func (t OrderTable) Peek(key OrderKey) (*lifev1.Order, bool) { return t.Table.Peek(key) }
 
@@ -602,6 +626,14 @@ func (w OrderWriter) Delete(ctx context.Context, key OrderKey, opts ...runtime.D
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w OrderWriter) PutIn(batch *runtime.Batch, row *lifev1.Order) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w OrderWriter) CreateIn(batch *runtime.Batch, row *lifev1.Order) { w.Writer.CreateIn(batch, row) }
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w OrderWriter) UpdateIn(batch *runtime.Batch, row *lifev1.Order, rev OrderRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w OrderWriter) DeleteIn(batch *runtime.Batch, key OrderKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -624,7 +656,7 @@ func NewOrderWriter(b runtime.Bucket, opts ...runtime.WriterOption) OrderWriter 
 	return OrderWriter{runtime.NewWriter(b, OrderDesc, opts...)}
 }
 
-// ParseOrder parses one entry of the bucket. It needs no fold.
+// ParseOrder parses one entry of the bucket. It needs no running node.
 func ParseOrder(r runtime.RawEntry) (OrderEvent, *runtime.Rejection) { return OrderDesc.Parse(r) }
 
 // WithOrderHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.

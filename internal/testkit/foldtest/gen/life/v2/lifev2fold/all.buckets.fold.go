@@ -22,7 +22,8 @@ type (
 	EdgeTables struct {
 		Note NoteReadWriter
 	}
-	// NoteReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// NoteReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [NoteTable] and [NoteWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, lifev2fold.Edge)

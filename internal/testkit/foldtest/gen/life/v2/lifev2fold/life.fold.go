@@ -23,7 +23,7 @@ type (
 		*runtime.Table[NoteKey, *lifev2.Note]
 	}
 	// NoteWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Note has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Note has its methods, and a write returns once reads on this node see it.
 	NoteWriter struct {
 		*runtime.Writer[NoteKey, *lifev2.Note]
 	}
@@ -88,7 +88,9 @@ func (t NoteTable) GetRow(ctx context.Context, key NoteKey) (NoteRow, bool, erro
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(NoteDesc), and on a table from At.
 func (t NoteTable) Peek(key NoteKey) (*lifev2.Note, bool) { return t.Table.Peek(key) }
 
@@ -180,6 +182,14 @@ func (w NoteWriter) Delete(ctx context.Context, key NoteKey, opts ...runtime.Del
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w NoteWriter) PutIn(batch *runtime.Batch, row *lifev2.Note) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w NoteWriter) CreateIn(batch *runtime.Batch, row *lifev2.Note) { w.Writer.CreateIn(batch, row) }
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w NoteWriter) UpdateIn(batch *runtime.Batch, row *lifev2.Note, rev NoteRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w NoteWriter) DeleteIn(batch *runtime.Batch, key NoteKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -202,7 +212,7 @@ func NewNoteWriter(b runtime.Bucket, opts ...runtime.WriterOption) NoteWriter {
 	return NoteWriter{runtime.NewWriter(b, NoteDesc, opts...)}
 }
 
-// ParseNote parses one entry of the bucket. It needs no fold.
+// ParseNote parses one entry of the bucket. It needs no running node.
 func ParseNote(r runtime.RawEntry) (NoteEvent, *runtime.Rejection) { return NoteDesc.Parse(r) }
 
 // WithNoteHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.

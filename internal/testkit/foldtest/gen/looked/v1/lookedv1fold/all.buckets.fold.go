@@ -25,7 +25,8 @@ type (
 		Service ServiceReadWriter
 		Remark  RemarkReadWriter
 	}
-	// ServiceReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// ServiceReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [ServiceTable] and [ServiceWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, lookedv1fold.Test)
@@ -34,7 +35,8 @@ type (
 		ServiceTable
 		ServiceWriter
 	}
-	// RemarkReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// RemarkReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [RemarkTable] and [RemarkWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, lookedv1fold.Test)

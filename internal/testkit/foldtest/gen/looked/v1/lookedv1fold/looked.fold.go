@@ -26,7 +26,7 @@ type (
 		*runtime.Table[ServiceKey, *lookedv1.Service]
 	}
 	// ServiceWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Service has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Service has its methods, and a write returns once reads on this node see it.
 	ServiceWriter struct {
 		*runtime.Writer[ServiceKey, *lookedv1.Service]
 	}
@@ -67,7 +67,7 @@ type (
 		*runtime.Table[RemarkKey, *lookedv1.Remark]
 	}
 	// RemarkWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Remark has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Remark has its methods, and a write returns once reads on this node see it.
 	RemarkWriter struct {
 		*runtime.Writer[RemarkKey, *lookedv1.Remark]
 	}
@@ -140,7 +140,9 @@ func (t ServiceTable) GetRow(ctx context.Context, key ServiceKey) (ServiceRow, b
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(ServiceDesc), and on a table from At.
 func (t ServiceTable) Peek(key ServiceKey) (*lookedv1.Service, bool) { return t.Table.Peek(key) }
 
@@ -419,6 +421,16 @@ func (w ServiceWriter) Delete(ctx context.Context, key ServiceKey, opts ...runti
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w ServiceWriter) PutIn(batch *runtime.Batch, row *lookedv1.Service) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w ServiceWriter) CreateIn(batch *runtime.Batch, row *lookedv1.Service) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w ServiceWriter) UpdateIn(batch *runtime.Batch, row *lookedv1.Service, rev ServiceRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w ServiceWriter) DeleteIn(batch *runtime.Batch, key ServiceKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -441,7 +453,7 @@ func NewServiceWriter(b runtime.Bucket, opts ...runtime.WriterOption) ServiceWri
 	return ServiceWriter{runtime.NewWriter(b, ServiceDesc, opts...)}
 }
 
-// ParseService parses one entry of the bucket. It needs no fold.
+// ParseService parses one entry of the bucket. It needs no running node.
 func ParseService(r runtime.RawEntry) (ServiceEvent, *runtime.Rejection) { return ServiceDesc.Parse(r) }
 
 // WithServiceHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -502,7 +514,9 @@ func (t RemarkTable) GetRow(ctx context.Context, key RemarkKey) (RemarkRow, bool
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(RemarkDesc), and on a table from At.
 func (t RemarkTable) Peek(key RemarkKey) (*lookedv1.Remark, bool) { return t.Table.Peek(key) }
 
@@ -577,6 +591,16 @@ func (w RemarkWriter) Delete(ctx context.Context, key RemarkKey, opts ...runtime
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w RemarkWriter) PutIn(batch *runtime.Batch, row *lookedv1.Remark) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w RemarkWriter) CreateIn(batch *runtime.Batch, row *lookedv1.Remark) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w RemarkWriter) UpdateIn(batch *runtime.Batch, row *lookedv1.Remark, rev RemarkRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w RemarkWriter) DeleteIn(batch *runtime.Batch, key RemarkKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -599,7 +623,7 @@ func NewRemarkWriter(b runtime.Bucket, opts ...runtime.WriterOption) RemarkWrite
 	return RemarkWriter{runtime.NewWriter(b, RemarkDesc, opts...)}
 }
 
-// ParseRemark parses one entry of the bucket. It needs no fold.
+// ParseRemark parses one entry of the bucket. It needs no running node.
 func ParseRemark(r runtime.RawEntry) (RemarkEvent, *runtime.Rejection) { return RemarkDesc.Parse(r) }
 
 // WithRemarkHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.

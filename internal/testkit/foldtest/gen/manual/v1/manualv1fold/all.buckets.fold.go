@@ -32,7 +32,8 @@ type (
 	BansTables struct {
 		Ban BanReadWriter
 	}
-	// BanReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// BanReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [BanTable] and [BanWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, manualv1fold.Bans)
@@ -61,7 +62,8 @@ type (
 		File     FileReadWriter
 		Quota    QuotaReadWriter
 	}
-	// SiteReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// SiteReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [SiteTable] and [SiteWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, manualv1fold.Manual)
@@ -70,7 +72,8 @@ type (
 		SiteTable
 		SiteWriter
 	}
-	// ListenerReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// ListenerReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [ListenerTable] and [ListenerWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, manualv1fold.Manual)
@@ -79,7 +82,8 @@ type (
 		ListenerTable
 		ListenerWriter
 	}
-	// FileReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// FileReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [FileTable] and [FileWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, manualv1fold.Manual)
@@ -88,7 +92,8 @@ type (
 		FileTable
 		FileWriter
 	}
-	// QuotaReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// QuotaReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [QuotaTable] and [QuotaWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, manualv1fold.Manual)

@@ -23,7 +23,7 @@ type (
 		*runtime.Table[SiteKey, *manualv1.Site]
 	}
 	// SiteWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Site has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Site has its methods, and a write returns once reads on this node see it.
 	SiteWriter struct {
 		*runtime.Writer[SiteKey, *manualv1.Site]
 	}
@@ -63,7 +63,7 @@ type (
 		*runtime.UnorderedTable[ListenerKey, *manualv1.Listener]
 	}
 	// ListenerWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Listener has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Listener has its methods, and a write returns once reads on this node see it.
 	ListenerWriter struct {
 		*runtime.Writer[ListenerKey, *manualv1.Listener]
 	}
@@ -100,7 +100,7 @@ type (
 		*runtime.Table[FileKey, *manualv1.File]
 	}
 	// FileWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.File has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.File has its methods, and a write returns once reads on this node see it.
 	FileWriter struct {
 		*runtime.Writer[FileKey, *manualv1.File]
 	}
@@ -137,7 +137,7 @@ type (
 		*runtime.Table[QuotaKey, *manualv1.Quota]
 	}
 	// QuotaWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Quota has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Quota has its methods, and a write returns once reads on this node see it.
 	QuotaWriter struct {
 		*runtime.KeyedWriter[QuotaKey, *manualv1.Quota]
 	}
@@ -174,7 +174,7 @@ type (
 		*runtime.Table[BanKey, *manualv1.Ban]
 	}
 	// BanWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Ban has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Ban has its methods, and a write returns once reads on this node see it.
 	BanWriter struct {
 		*runtime.Writer[BanKey, *manualv1.Ban]
 	}
@@ -262,7 +262,9 @@ func (t SiteTable) GetRow(ctx context.Context, key SiteKey) (SiteRow, bool, erro
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(SiteDesc), and on a table from At.
 func (t SiteTable) Peek(key SiteKey) (*manualv1.Site, bool) { return t.Table.Peek(key) }
 
@@ -375,6 +377,14 @@ func (w SiteWriter) Delete(ctx context.Context, key SiteKey, opts ...runtime.Del
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w SiteWriter) PutIn(batch *runtime.Batch, row *manualv1.Site) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w SiteWriter) CreateIn(batch *runtime.Batch, row *manualv1.Site) { w.Writer.CreateIn(batch, row) }
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w SiteWriter) UpdateIn(batch *runtime.Batch, row *manualv1.Site, rev SiteRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w SiteWriter) DeleteIn(batch *runtime.Batch, key SiteKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -397,7 +407,7 @@ func NewSiteWriter(b runtime.Bucket, opts ...runtime.WriterOption) SiteWriter {
 	return SiteWriter{runtime.NewWriter(b, SiteDesc, opts...)}
 }
 
-// ParseSite parses one entry of the bucket. It needs no fold.
+// ParseSite parses one entry of the bucket. It needs no running node.
 func ParseSite(r runtime.RawEntry) (SiteEvent, *runtime.Rejection) { return SiteDesc.Parse(r) }
 
 // WithSiteHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -460,7 +470,9 @@ func (t ListenerTable) GetRow(ctx context.Context, key ListenerKey) (ListenerRow
 	return t.UnorderedTable.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(ListenerDesc), and on a table from At.
 func (t ListenerTable) Peek(key ListenerKey) (*manualv1.Listener, bool) {
 	return t.UnorderedTable.Peek(key)
@@ -536,6 +548,16 @@ func (w ListenerWriter) PutIn(batch *runtime.Batch, row *manualv1.Listener) {
 	w.Writer.PutIn(batch, row)
 }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w ListenerWriter) CreateIn(batch *runtime.Batch, row *manualv1.Listener) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w ListenerWriter) UpdateIn(batch *runtime.Batch, row *manualv1.Listener, rev ListenerRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w ListenerWriter) DeleteIn(batch *runtime.Batch, key ListenerKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -558,7 +580,7 @@ func NewListenerWriter(b runtime.Bucket, opts ...runtime.WriterOption) ListenerW
 	return ListenerWriter{runtime.NewWriter(b, ListenerDesc, opts...)}
 }
 
-// ParseListener parses one entry of the bucket. It needs no fold.
+// ParseListener parses one entry of the bucket. It needs no running node.
 func ParseListener(r runtime.RawEntry) (ListenerEvent, *runtime.Rejection) {
 	return ListenerDesc.Parse(r)
 }
@@ -622,7 +644,9 @@ func (t FileTable) GetRow(ctx context.Context, key FileKey) (FileRow, bool, erro
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(FileDesc), and on a table from At.
 func (t FileTable) Peek(key FileKey) (*manualv1.File, bool) { return t.Table.Peek(key) }
 
@@ -697,6 +721,14 @@ func (w FileWriter) Delete(ctx context.Context, key FileKey, opts ...runtime.Del
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w FileWriter) PutIn(batch *runtime.Batch, row *manualv1.File) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w FileWriter) CreateIn(batch *runtime.Batch, row *manualv1.File) { w.Writer.CreateIn(batch, row) }
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w FileWriter) UpdateIn(batch *runtime.Batch, row *manualv1.File, rev FileRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w FileWriter) DeleteIn(batch *runtime.Batch, key FileKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -719,7 +751,7 @@ func NewFileWriter(b runtime.Bucket, opts ...runtime.WriterOption) FileWriter {
 	return FileWriter{runtime.NewWriter(b, FileDesc, opts...)}
 }
 
-// ParseFile parses one entry of the bucket. It needs no fold.
+// ParseFile parses one entry of the bucket. It needs no running node.
 func ParseFile(r runtime.RawEntry) (FileEvent, *runtime.Rejection) { return FileDesc.Parse(r) }
 
 // WithFileHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -770,7 +802,9 @@ func (t QuotaTable) GetRow(ctx context.Context, key QuotaKey) (QuotaRow, bool, e
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(QuotaDesc), and on a table from At.
 func (t QuotaTable) Peek(key QuotaKey) (*manualv1.Quota, bool) { return t.Table.Peek(key) }
 
@@ -847,6 +881,16 @@ func (w QuotaWriter) PutInAt(batch *runtime.Batch, key QuotaKey, row *manualv1.Q
 	w.KeyedWriter.PutInAt(batch, key, row)
 }
 
+// CreateInAt adds a CreateAt to an atomic batch. Commit fails if the row exists.
+func (w QuotaWriter) CreateInAt(batch *runtime.Batch, key QuotaKey, row *manualv1.Quota) {
+	w.KeyedWriter.CreateInAt(batch, key, row)
+}
+
+// UpdateInAt adds an UpdateAt to an atomic batch. Commit fails unless the row is at rev.
+func (w QuotaWriter) UpdateInAt(batch *runtime.Batch, key QuotaKey, row *manualv1.Quota, rev QuotaRev) {
+	w.KeyedWriter.UpdateInAt(batch, key, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w QuotaWriter) DeleteIn(batch *runtime.Batch, key QuotaKey, opts ...runtime.DeleteOption) {
 	w.KeyedWriter.DeleteIn(batch, key, opts...)
@@ -869,7 +913,7 @@ func NewQuotaWriter(b runtime.Bucket, opts ...runtime.WriterOption) QuotaWriter 
 	return QuotaWriter{runtime.NewKeyedWriter(b, QuotaDesc, opts...)}
 }
 
-// ParseQuota parses one entry of the bucket. It needs no fold.
+// ParseQuota parses one entry of the bucket. It needs no running node.
 func ParseQuota(r runtime.RawEntry) (QuotaEvent, *runtime.Rejection) { return QuotaDesc.Parse(r) }
 
 // WithQuotaHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -925,7 +969,9 @@ func (t BanTable) GetRow(ctx context.Context, key BanKey) (BanRow, bool, error) 
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(BanDesc), and on a table from At.
 func (t BanTable) Peek(key BanKey) (*manualv1.Ban, bool) { return t.Table.Peek(key) }
 
@@ -1000,6 +1046,14 @@ func (w BanWriter) Delete(ctx context.Context, key BanKey, opts ...runtime.Delet
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w BanWriter) PutIn(batch *runtime.Batch, row *manualv1.Ban) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w BanWriter) CreateIn(batch *runtime.Batch, row *manualv1.Ban) { w.Writer.CreateIn(batch, row) }
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w BanWriter) UpdateIn(batch *runtime.Batch, row *manualv1.Ban, rev BanRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w BanWriter) DeleteIn(batch *runtime.Batch, key BanKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -1022,7 +1076,7 @@ func NewBanWriter(b runtime.Bucket, opts ...runtime.WriterOption) BanWriter {
 	return BanWriter{runtime.NewWriter(b, BanDesc, opts...)}
 }
 
-// ParseBan parses one entry of the bucket. It needs no fold.
+// ParseBan parses one entry of the bucket. It needs no running node.
 func ParseBan(r runtime.RawEntry) (BanEvent, *runtime.Rejection) { return BanDesc.Parse(r) }
 
 // WithBanHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.

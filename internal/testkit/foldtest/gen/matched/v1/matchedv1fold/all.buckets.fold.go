@@ -25,7 +25,8 @@ type (
 		Rule RuleReadWriter
 		Site SiteReadWriter
 	}
-	// RuleReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// RuleReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [RuleTable] and [RuleWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, matchedv1fold.Test)
@@ -34,7 +35,8 @@ type (
 		RuleTable
 		RuleWriter
 	}
-	// SiteReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// SiteReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [SiteTable] and [SiteWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, matchedv1fold.Test)

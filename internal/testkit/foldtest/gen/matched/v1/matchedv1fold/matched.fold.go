@@ -23,7 +23,7 @@ type (
 		*runtime.Table[RuleKey, *matchedv1.Rule]
 	}
 	// RuleWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Rule has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Rule has its methods, and a write returns once reads on this node see it.
 	RuleWriter struct {
 		*runtime.Writer[RuleKey, *matchedv1.Rule]
 	}
@@ -61,7 +61,7 @@ type (
 		*runtime.Table[SiteKey, *matchedv1.Site]
 	}
 	// SiteWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Site has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Site has its methods, and a write returns once reads on this node see it.
 	SiteWriter struct {
 		*runtime.Writer[SiteKey, *matchedv1.Site]
 	}
@@ -131,7 +131,9 @@ func (t RuleTable) GetRow(ctx context.Context, key RuleKey) (RuleRow, bool, erro
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(RuleDesc), and on a table from At.
 func (t RuleTable) Peek(key RuleKey) (*matchedv1.Rule, bool) { return t.Table.Peek(key) }
 
@@ -264,6 +266,16 @@ func (w RuleWriter) Delete(ctx context.Context, key RuleKey, opts ...runtime.Del
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w RuleWriter) PutIn(batch *runtime.Batch, row *matchedv1.Rule) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w RuleWriter) CreateIn(batch *runtime.Batch, row *matchedv1.Rule) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w RuleWriter) UpdateIn(batch *runtime.Batch, row *matchedv1.Rule, rev RuleRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w RuleWriter) DeleteIn(batch *runtime.Batch, key RuleKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -286,7 +298,7 @@ func NewRuleWriter(b runtime.Bucket, opts ...runtime.WriterOption) RuleWriter {
 	return RuleWriter{runtime.NewWriter(b, RuleDesc, opts...)}
 }
 
-// ParseRule parses one entry of the bucket. It needs no fold.
+// ParseRule parses one entry of the bucket. It needs no running node.
 func ParseRule(r runtime.RawEntry) (RuleEvent, *runtime.Rejection) { return RuleDesc.Parse(r) }
 
 // WithRuleHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -345,7 +357,9 @@ func (t SiteTable) GetRow(ctx context.Context, key SiteKey) (SiteRow, bool, erro
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(SiteDesc), and on a table from At.
 func (t SiteTable) Peek(key SiteKey) (*matchedv1.Site, bool) { return t.Table.Peek(key) }
 
@@ -438,6 +452,16 @@ func (w SiteWriter) Delete(ctx context.Context, key SiteKey, opts ...runtime.Del
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w SiteWriter) PutIn(batch *runtime.Batch, row *matchedv1.Site) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w SiteWriter) CreateIn(batch *runtime.Batch, row *matchedv1.Site) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w SiteWriter) UpdateIn(batch *runtime.Batch, row *matchedv1.Site, rev SiteRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w SiteWriter) DeleteIn(batch *runtime.Batch, key SiteKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -460,7 +484,7 @@ func NewSiteWriter(b runtime.Bucket, opts ...runtime.WriterOption) SiteWriter {
 	return SiteWriter{runtime.NewWriter(b, SiteDesc, opts...)}
 }
 
-// ParseSite parses one entry of the bucket. It needs no fold.
+// ParseSite parses one entry of the bucket. It needs no running node.
 func ParseSite(r runtime.RawEntry) (SiteEvent, *runtime.Rejection) { return SiteDesc.Parse(r) }
 
 // WithSiteHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.

@@ -25,7 +25,8 @@ type (
 		Site SiteReadWriter
 		Port PortReadWriter
 	}
-	// SiteReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// SiteReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [SiteTable] and [SiteWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, naturalv1fold.Test)
@@ -34,7 +35,8 @@ type (
 		SiteTable
 		SiteWriter
 	}
-	// PortReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// PortReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [PortTable] and [PortWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, naturalv1fold.Test)

@@ -23,7 +23,7 @@ type (
 		*runtime.Table[SiteKey, *naturalv1.Site]
 	}
 	// SiteWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Site has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Site has its methods, and a write returns once reads on this node see it.
 	SiteWriter struct {
 		*runtime.Writer[SiteKey, *naturalv1.Site]
 	}
@@ -64,7 +64,7 @@ type (
 		*runtime.UnorderedTable[PortKey, *naturalv1.Port]
 	}
 	// PortWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Port has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Port has its methods, and a write returns once reads on this node see it.
 	PortWriter struct {
 		*runtime.Writer[PortKey, *naturalv1.Port]
 	}
@@ -143,7 +143,9 @@ func (t SiteTable) GetRow(ctx context.Context, key SiteKey) (SiteRow, bool, erro
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(SiteDesc), and on a table from At.
 func (t SiteTable) Peek(key SiteKey) (*naturalv1.Site, bool) { return t.Table.Peek(key) }
 
@@ -218,6 +220,16 @@ func (w SiteWriter) Delete(ctx context.Context, key SiteKey, opts ...runtime.Del
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w SiteWriter) PutIn(batch *runtime.Batch, row *naturalv1.Site) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w SiteWriter) CreateIn(batch *runtime.Batch, row *naturalv1.Site) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w SiteWriter) UpdateIn(batch *runtime.Batch, row *naturalv1.Site, rev SiteRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w SiteWriter) DeleteIn(batch *runtime.Batch, key SiteKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -240,7 +252,7 @@ func NewSiteWriter(b runtime.Bucket, opts ...runtime.WriterOption) SiteWriter {
 	return SiteWriter{runtime.NewWriter(b, SiteDesc, opts...)}
 }
 
-// ParseSite parses one entry of the bucket. It needs no fold.
+// ParseSite parses one entry of the bucket. It needs no running node.
 func ParseSite(r runtime.RawEntry) (SiteEvent, *runtime.Rejection) { return SiteDesc.Parse(r) }
 
 // WithSiteHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -307,7 +319,9 @@ func (t PortTable) GetRow(ctx context.Context, key PortKey) (PortRow, bool, erro
 	return t.UnorderedTable.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(PortDesc), and on a table from At.
 func (t PortTable) Peek(key PortKey) (*naturalv1.Port, bool) { return t.UnorderedTable.Peek(key) }
 
@@ -394,6 +408,16 @@ func (w PortWriter) Delete(ctx context.Context, key PortKey, opts ...runtime.Del
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w PortWriter) PutIn(batch *runtime.Batch, row *naturalv1.Port) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w PortWriter) CreateIn(batch *runtime.Batch, row *naturalv1.Port) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w PortWriter) UpdateIn(batch *runtime.Batch, row *naturalv1.Port, rev PortRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w PortWriter) DeleteIn(batch *runtime.Batch, key PortKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -416,7 +440,7 @@ func NewPortWriter(b runtime.Bucket, opts ...runtime.WriterOption) PortWriter {
 	return PortWriter{runtime.NewWriter(b, PortDesc, opts...)}
 }
 
-// ParsePort parses one entry of the bucket. It needs no fold.
+// ParsePort parses one entry of the bucket. It needs no running node.
 func ParsePort(r runtime.RawEntry) (PortEvent, *runtime.Rejection) { return PortDesc.Parse(r) }
 
 // WithPortHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.

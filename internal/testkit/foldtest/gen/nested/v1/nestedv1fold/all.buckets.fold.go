@@ -32,7 +32,8 @@ type (
 		Client ClientReadWriter
 		Rule   RuleReadWriter
 	}
-	// ClientReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// ClientReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [ClientTable] and [ClientWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, nestedv1fold.Guide)
@@ -41,7 +42,8 @@ type (
 		ClientTable
 		ClientWriter
 	}
-	// RuleReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// RuleReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [RuleTable] and [RuleWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, nestedv1fold.Guide)
@@ -64,7 +66,8 @@ type (
 	TestTables struct {
 		Gateway GatewayReadWriter
 	}
-	// GatewayReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// GatewayReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [GatewayTable] and [GatewayWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, nestedv1fold.Test)

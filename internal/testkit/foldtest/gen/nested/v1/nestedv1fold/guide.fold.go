@@ -22,7 +22,7 @@ type (
 		*runtime.Table[ClientKey, *nestedv1.Client]
 	}
 	// ClientWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Client has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Client has its methods, and a write returns once reads on this node see it.
 	ClientWriter struct {
 		*runtime.Writer[ClientKey, *nestedv1.Client]
 	}
@@ -59,7 +59,7 @@ type (
 		*runtime.Table[RuleKey, *nestedv1.Rule]
 	}
 	// RuleWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Rule has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Rule has its methods, and a write returns once reads on this node see it.
 	RuleWriter struct {
 		*runtime.Writer[RuleKey, *nestedv1.Rule]
 	}
@@ -127,7 +127,9 @@ func (t ClientTable) GetRow(ctx context.Context, key ClientKey) (ClientRow, bool
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(ClientDesc), and on a table from At.
 func (t ClientTable) Peek(key ClientKey) (*nestedv1.Client, bool) { return t.Table.Peek(key) }
 
@@ -258,6 +260,16 @@ func (w ClientWriter) Delete(ctx context.Context, key ClientKey, opts ...runtime
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w ClientWriter) PutIn(batch *runtime.Batch, row *nestedv1.Client) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w ClientWriter) CreateIn(batch *runtime.Batch, row *nestedv1.Client) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w ClientWriter) UpdateIn(batch *runtime.Batch, row *nestedv1.Client, rev ClientRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w ClientWriter) DeleteIn(batch *runtime.Batch, key ClientKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -280,7 +292,7 @@ func NewClientWriter(b runtime.Bucket, opts ...runtime.WriterOption) ClientWrite
 	return ClientWriter{runtime.NewWriter(b, ClientDesc, opts...)}
 }
 
-// ParseClient parses one entry of the bucket. It needs no fold.
+// ParseClient parses one entry of the bucket. It needs no running node.
 func ParseClient(r runtime.RawEntry) (ClientEvent, *runtime.Rejection) { return ClientDesc.Parse(r) }
 
 // WithClientHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -341,7 +353,9 @@ func (t RuleTable) GetRow(ctx context.Context, key RuleKey) (RuleRow, bool, erro
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(RuleDesc), and on a table from At.
 func (t RuleTable) Peek(key RuleKey) (*nestedv1.Rule, bool) { return t.Table.Peek(key) }
 
@@ -452,6 +466,14 @@ func (w RuleWriter) Delete(ctx context.Context, key RuleKey, opts ...runtime.Del
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w RuleWriter) PutIn(batch *runtime.Batch, row *nestedv1.Rule) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w RuleWriter) CreateIn(batch *runtime.Batch, row *nestedv1.Rule) { w.Writer.CreateIn(batch, row) }
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w RuleWriter) UpdateIn(batch *runtime.Batch, row *nestedv1.Rule, rev RuleRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w RuleWriter) DeleteIn(batch *runtime.Batch, key RuleKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -474,7 +496,7 @@ func NewRuleWriter(b runtime.Bucket, opts ...runtime.WriterOption) RuleWriter {
 	return RuleWriter{runtime.NewWriter(b, RuleDesc, opts...)}
 }
 
-// ParseRule parses one entry of the bucket. It needs no fold.
+// ParseRule parses one entry of the bucket. It needs no running node.
 func ParseRule(r runtime.RawEntry) (RuleEvent, *runtime.Rejection) { return RuleDesc.Parse(r) }
 
 // WithRuleHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.

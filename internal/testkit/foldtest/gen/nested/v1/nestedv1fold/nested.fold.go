@@ -22,7 +22,7 @@ type (
 		*runtime.Table[GatewayKey, *nestedv1.Gateway]
 	}
 	// GatewayWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Gateway has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Gateway has its methods, and a write returns once reads on this node see it.
 	GatewayWriter struct {
 		*runtime.Writer[GatewayKey, *nestedv1.Gateway]
 	}
@@ -90,7 +90,9 @@ func (t GatewayTable) GetRow(ctx context.Context, key GatewayKey) (GatewayRow, b
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(GatewayDesc), and on a table from At.
 func (t GatewayTable) Peek(key GatewayKey) (*nestedv1.Gateway, bool) { return t.Table.Peek(key) }
 
@@ -430,6 +432,16 @@ func (w GatewayWriter) Delete(ctx context.Context, key GatewayKey, opts ...runti
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w GatewayWriter) PutIn(batch *runtime.Batch, row *nestedv1.Gateway) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w GatewayWriter) CreateIn(batch *runtime.Batch, row *nestedv1.Gateway) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w GatewayWriter) UpdateIn(batch *runtime.Batch, row *nestedv1.Gateway, rev GatewayRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w GatewayWriter) DeleteIn(batch *runtime.Batch, key GatewayKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -452,7 +464,7 @@ func NewGatewayWriter(b runtime.Bucket, opts ...runtime.WriterOption) GatewayWri
 	return GatewayWriter{runtime.NewWriter(b, GatewayDesc, opts...)}
 }
 
-// ParseGateway parses one entry of the bucket. It needs no fold.
+// ParseGateway parses one entry of the bucket. It needs no running node.
 func ParseGateway(r runtime.RawEntry) (GatewayEvent, *runtime.Rejection) { return GatewayDesc.Parse(r) }
 
 // WithGatewayHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.

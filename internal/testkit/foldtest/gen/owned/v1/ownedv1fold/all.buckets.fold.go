@@ -30,7 +30,8 @@ type (
 	ControlTables struct {
 		Policy PolicyReadWriter
 	}
-	// PolicyReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// PolicyReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [PolicyTable] and [PolicyWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, ownedv1fold.Control)
@@ -55,7 +56,8 @@ type (
 		Tunnel TunnelReadWriter
 		Note   NoteReadWriter
 	}
-	// TunnelReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// TunnelReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [TunnelTable] and [TunnelWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, ownedv1fold.Tunnels)
@@ -64,7 +66,8 @@ type (
 		TunnelTable
 		TunnelWriter
 	}
-	// NoteReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// NoteReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [NoteTable] and [NoteWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, ownedv1fold.Tunnels)

@@ -22,7 +22,7 @@ type (
 		*runtime.Table[TunnelKey, *ownedv1.Tunnel]
 	}
 	// TunnelWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Tunnel has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Tunnel has its methods, and a write returns once reads on this node see it.
 	TunnelWriter struct {
 		*runtime.Writer[TunnelKey, *ownedv1.Tunnel]
 	}
@@ -59,7 +59,7 @@ type (
 		*runtime.Table[NoteKey, *ownedv1.Note]
 	}
 	// NoteWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Note has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Note has its methods, and a write returns once reads on this node see it.
 	NoteWriter struct {
 		*runtime.Writer[NoteKey, *ownedv1.Note]
 	}
@@ -96,7 +96,7 @@ type (
 		*runtime.Table[PolicyKey, *ownedv1.Policy]
 	}
 	// PolicyWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Policy has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Policy has its methods, and a write returns once reads on this node see it.
 	PolicyWriter struct {
 		*runtime.Writer[PolicyKey, *ownedv1.Policy]
 	}
@@ -169,7 +169,9 @@ func (t TunnelTable) GetRow(ctx context.Context, key TunnelKey) (TunnelRow, bool
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(TunnelDesc), and on a table from At.
 func (t TunnelTable) Peek(key TunnelKey) (*ownedv1.Tunnel, bool) { return t.Table.Peek(key) }
 
@@ -244,6 +246,16 @@ func (w TunnelWriter) Delete(ctx context.Context, key TunnelKey, opts ...runtime
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w TunnelWriter) PutIn(batch *runtime.Batch, row *ownedv1.Tunnel) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w TunnelWriter) CreateIn(batch *runtime.Batch, row *ownedv1.Tunnel) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w TunnelWriter) UpdateIn(batch *runtime.Batch, row *ownedv1.Tunnel, rev TunnelRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w TunnelWriter) DeleteIn(batch *runtime.Batch, key TunnelKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -266,7 +278,7 @@ func NewTunnelWriter(b runtime.Bucket, opts ...runtime.WriterOption) TunnelWrite
 	return TunnelWriter{runtime.NewWriter(b, TunnelDesc, opts...)}
 }
 
-// ParseTunnel parses one entry of the bucket. It needs no fold.
+// ParseTunnel parses one entry of the bucket. It needs no running node.
 func ParseTunnel(r runtime.RawEntry) (TunnelEvent, *runtime.Rejection) { return TunnelDesc.Parse(r) }
 
 // WithTunnelHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -322,7 +334,9 @@ func (t NoteTable) GetRow(ctx context.Context, key NoteKey) (NoteRow, bool, erro
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(NoteDesc), and on a table from At.
 func (t NoteTable) Peek(key NoteKey) (*ownedv1.Note, bool) { return t.Table.Peek(key) }
 
@@ -397,6 +411,14 @@ func (w NoteWriter) Delete(ctx context.Context, key NoteKey, opts ...runtime.Del
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w NoteWriter) PutIn(batch *runtime.Batch, row *ownedv1.Note) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w NoteWriter) CreateIn(batch *runtime.Batch, row *ownedv1.Note) { w.Writer.CreateIn(batch, row) }
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w NoteWriter) UpdateIn(batch *runtime.Batch, row *ownedv1.Note, rev NoteRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w NoteWriter) DeleteIn(batch *runtime.Batch, key NoteKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -419,7 +441,7 @@ func NewNoteWriter(b runtime.Bucket, opts ...runtime.WriterOption) NoteWriter {
 	return NoteWriter{runtime.NewWriter(b, NoteDesc, opts...)}
 }
 
-// ParseNote parses one entry of the bucket. It needs no fold.
+// ParseNote parses one entry of the bucket. It needs no running node.
 func ParseNote(r runtime.RawEntry) (NoteEvent, *runtime.Rejection) { return NoteDesc.Parse(r) }
 
 // WithNoteHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -475,7 +497,9 @@ func (t PolicyTable) GetRow(ctx context.Context, key PolicyKey) (PolicyRow, bool
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(PolicyDesc), and on a table from At.
 func (t PolicyTable) Peek(key PolicyKey) (*ownedv1.Policy, bool) { return t.Table.Peek(key) }
 
@@ -550,6 +574,16 @@ func (w PolicyWriter) Delete(ctx context.Context, key PolicyKey, opts ...runtime
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w PolicyWriter) PutIn(batch *runtime.Batch, row *ownedv1.Policy) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w PolicyWriter) CreateIn(batch *runtime.Batch, row *ownedv1.Policy) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w PolicyWriter) UpdateIn(batch *runtime.Batch, row *ownedv1.Policy, rev PolicyRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w PolicyWriter) DeleteIn(batch *runtime.Batch, key PolicyKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -572,7 +606,7 @@ func NewPolicyWriter(b runtime.Bucket, opts ...runtime.WriterOption) PolicyWrite
 	return PolicyWriter{runtime.NewWriter(b, PolicyDesc, opts...)}
 }
 
-// ParsePolicy parses one entry of the bucket. It needs no fold.
+// ParsePolicy parses one entry of the bucket. It needs no running node.
 func ParsePolicy(r runtime.RawEntry) (PolicyEvent, *runtime.Rejection) { return PolicyDesc.Parse(r) }
 
 // WithPolicyHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.

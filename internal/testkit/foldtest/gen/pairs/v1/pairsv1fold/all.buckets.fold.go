@@ -25,7 +25,8 @@ type (
 		Left  LeftReadWriter
 		Right RightReadWriter
 	}
-	// LeftReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// LeftReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [LeftTable] and [LeftWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, pairsv1fold.Edge)
@@ -34,7 +35,8 @@ type (
 		LeftTable
 		LeftWriter
 	}
-	// RightReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// RightReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [RightTable] and [RightWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, pairsv1fold.Edge)

@@ -23,7 +23,7 @@ type (
 		*runtime.Table[LeftKey, *pairsv1.Left]
 	}
 	// LeftWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Left has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Left has its methods, and a write returns once reads on this node see it.
 	LeftWriter struct {
 		*runtime.Writer[LeftKey, *pairsv1.Left]
 	}
@@ -61,7 +61,7 @@ type (
 		*runtime.Table[RightKey, *pairsv1.Right]
 	}
 	// RightWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Right has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Right has its methods, and a write returns once reads on this node see it.
 	RightWriter struct {
 		*runtime.Writer[RightKey, *pairsv1.Right]
 	}
@@ -133,7 +133,9 @@ func (t LeftTable) GetRow(ctx context.Context, key LeftKey) (LeftRow, bool, erro
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(LeftDesc), and on a table from At.
 func (t LeftTable) Peek(key LeftKey) (*pairsv1.Left, bool) { return t.Table.Peek(key) }
 
@@ -208,6 +210,14 @@ func (w LeftWriter) Delete(ctx context.Context, key LeftKey, opts ...runtime.Del
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w LeftWriter) PutIn(batch *runtime.Batch, row *pairsv1.Left) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w LeftWriter) CreateIn(batch *runtime.Batch, row *pairsv1.Left) { w.Writer.CreateIn(batch, row) }
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w LeftWriter) UpdateIn(batch *runtime.Batch, row *pairsv1.Left, rev LeftRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w LeftWriter) DeleteIn(batch *runtime.Batch, key LeftKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -230,7 +240,7 @@ func NewLeftWriter(b runtime.Bucket, opts ...runtime.WriterOption) LeftWriter {
 	return LeftWriter{runtime.NewWriter(b, LeftDesc, opts...)}
 }
 
-// ParseLeft parses one entry of the bucket. It needs no fold.
+// ParseLeft parses one entry of the bucket. It needs no running node.
 func ParseLeft(r runtime.RawEntry) (LeftEvent, *runtime.Rejection) { return LeftDesc.Parse(r) }
 
 // WithLeftHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -286,7 +296,9 @@ func (t RightTable) GetRow(ctx context.Context, key RightKey) (RightRow, bool, e
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(RightDesc), and on a table from At.
 func (t RightTable) Peek(key RightKey) (*pairsv1.Right, bool) { return t.Table.Peek(key) }
 
@@ -361,6 +373,16 @@ func (w RightWriter) Delete(ctx context.Context, key RightKey, opts ...runtime.D
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w RightWriter) PutIn(batch *runtime.Batch, row *pairsv1.Right) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w RightWriter) CreateIn(batch *runtime.Batch, row *pairsv1.Right) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w RightWriter) UpdateIn(batch *runtime.Batch, row *pairsv1.Right, rev RightRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w RightWriter) DeleteIn(batch *runtime.Batch, key RightKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -383,7 +405,7 @@ func NewRightWriter(b runtime.Bucket, opts ...runtime.WriterOption) RightWriter 
 	return RightWriter{runtime.NewWriter(b, RightDesc, opts...)}
 }
 
-// ParseRight parses one entry of the bucket. It needs no fold.
+// ParseRight parses one entry of the bucket. It needs no running node.
 func ParseRight(r runtime.RawEntry) (RightEvent, *runtime.Rejection) { return RightDesc.Parse(r) }
 
 // WithRightHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.

@@ -28,7 +28,8 @@ type (
 		RouteV2 RouteV2ReadWriter
 		Note    NoteReadWriter
 	}
-	// RouteReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// RouteReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [RouteTable] and [RouteWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, recipesv1fold.Recipes)
@@ -37,7 +38,8 @@ type (
 		RouteTable
 		RouteWriter
 	}
-	// RouteV2ReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// RouteV2ReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [RouteV2Table] and [RouteV2Writer]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, recipesv1fold.Recipes)
@@ -46,7 +48,8 @@ type (
 		RouteV2Table
 		RouteV2Writer
 	}
-	// NoteReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// NoteReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [NoteTable] and [NoteWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, recipesv1fold.Recipes)

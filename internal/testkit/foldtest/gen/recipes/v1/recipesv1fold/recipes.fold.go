@@ -23,7 +23,7 @@ type (
 		*runtime.Table[RouteKey, *recipesv1.Route]
 	}
 	// RouteWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Route has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Route has its methods, and a write returns once reads on this node see it.
 	RouteWriter struct {
 		*runtime.Writer[RouteKey, *recipesv1.Route]
 	}
@@ -61,7 +61,7 @@ type (
 		*runtime.Table[RouteV2Key, *recipesv1.RouteV2]
 	}
 	// RouteV2Writer writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.RouteV2 has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.RouteV2 has its methods, and a write returns once reads on this node see it.
 	RouteV2Writer struct {
 		*runtime.Writer[RouteV2Key, *recipesv1.RouteV2]
 	}
@@ -99,7 +99,7 @@ type (
 		*runtime.Table[NoteKey, *recipesv1.Note]
 	}
 	// NoteWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Note has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Note has its methods, and a write returns once reads on this node see it.
 	NoteWriter struct {
 		*runtime.Writer[NoteKey, *recipesv1.Note]
 	}
@@ -170,7 +170,9 @@ func (t RouteTable) GetRow(ctx context.Context, key RouteKey) (RouteRow, bool, e
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(RouteDesc), and on a table from At.
 func (t RouteTable) Peek(key RouteKey) (*recipesv1.Route, bool) { return t.Table.Peek(key) }
 
@@ -245,6 +247,16 @@ func (w RouteWriter) Delete(ctx context.Context, key RouteKey, opts ...runtime.D
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w RouteWriter) PutIn(batch *runtime.Batch, row *recipesv1.Route) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w RouteWriter) CreateIn(batch *runtime.Batch, row *recipesv1.Route) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w RouteWriter) UpdateIn(batch *runtime.Batch, row *recipesv1.Route, rev RouteRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w RouteWriter) DeleteIn(batch *runtime.Batch, key RouteKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -267,7 +279,7 @@ func NewRouteWriter(b runtime.Bucket, opts ...runtime.WriterOption) RouteWriter 
 	return RouteWriter{runtime.NewWriter(b, RouteDesc, opts...)}
 }
 
-// ParseRoute parses one entry of the bucket. It needs no fold.
+// ParseRoute parses one entry of the bucket. It needs no running node.
 func ParseRoute(r runtime.RawEntry) (RouteEvent, *runtime.Rejection) { return RouteDesc.Parse(r) }
 
 // WithRouteHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -328,7 +340,9 @@ func (t RouteV2Table) GetRow(ctx context.Context, key RouteV2Key) (RouteV2Row, b
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(RouteV2Desc), and on a table from At.
 func (t RouteV2Table) Peek(key RouteV2Key) (*recipesv1.RouteV2, bool) { return t.Table.Peek(key) }
 
@@ -405,6 +419,16 @@ func (w RouteV2Writer) PutIn(batch *runtime.Batch, row *recipesv1.RouteV2) {
 	w.Writer.PutIn(batch, row)
 }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w RouteV2Writer) CreateIn(batch *runtime.Batch, row *recipesv1.RouteV2) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w RouteV2Writer) UpdateIn(batch *runtime.Batch, row *recipesv1.RouteV2, rev RouteV2Rev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w RouteV2Writer) DeleteIn(batch *runtime.Batch, key RouteV2Key, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -427,7 +451,7 @@ func NewRouteV2Writer(b runtime.Bucket, opts ...runtime.WriterOption) RouteV2Wri
 	return RouteV2Writer{runtime.NewWriter(b, RouteV2Desc, opts...)}
 }
 
-// ParseRouteV2 parses one entry of the bucket. It needs no fold.
+// ParseRouteV2 parses one entry of the bucket. It needs no running node.
 func ParseRouteV2(r runtime.RawEntry) (RouteV2Event, *runtime.Rejection) { return RouteV2Desc.Parse(r) }
 
 // WithRouteV2Hooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -483,7 +507,9 @@ func (t NoteTable) GetRow(ctx context.Context, key NoteKey) (NoteRow, bool, erro
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(NoteDesc), and on a table from At.
 func (t NoteTable) Peek(key NoteKey) (*recipesv1.Note, bool) { return t.Table.Peek(key) }
 
@@ -558,6 +584,16 @@ func (w NoteWriter) Delete(ctx context.Context, key NoteKey, opts ...runtime.Del
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w NoteWriter) PutIn(batch *runtime.Batch, row *recipesv1.Note) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w NoteWriter) CreateIn(batch *runtime.Batch, row *recipesv1.Note) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w NoteWriter) UpdateIn(batch *runtime.Batch, row *recipesv1.Note, rev NoteRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w NoteWriter) DeleteIn(batch *runtime.Batch, key NoteKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -580,7 +616,7 @@ func NewNoteWriter(b runtime.Bucket, opts ...runtime.WriterOption) NoteWriter {
 	return NoteWriter{runtime.NewWriter(b, NoteDesc, opts...)}
 }
 
-// ParseNote parses one entry of the bucket. It needs no fold.
+// ParseNote parses one entry of the bucket. It needs no running node.
 func ParseNote(r runtime.RawEntry) (NoteEvent, *runtime.Rejection) { return NoteDesc.Parse(r) }
 
 // WithNoteHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.

@@ -31,7 +31,8 @@ type (
 		Zone  ZoneReadWriter
 		Loose LooseReadWriter
 	}
-	// SiteReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// SiteReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [SiteTable] and [SiteWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, spelledv1fold.Spelled)
@@ -40,7 +41,8 @@ type (
 		SiteTable
 		SiteWriter
 	}
-	// PageReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// PageReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [PageTable] and [PageWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, spelledv1fold.Spelled)
@@ -49,7 +51,8 @@ type (
 		PageTable
 		PageWriter
 	}
-	// ZoneReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// ZoneReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [ZoneTable] and [ZoneWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, spelledv1fold.Spelled)
@@ -58,7 +61,8 @@ type (
 		ZoneTable
 		ZoneWriter
 	}
-	// LooseReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// LooseReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [LooseTable] and [LooseWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, spelledv1fold.Spelled)

@@ -32,7 +32,7 @@ type (
 		*runtime.Table[SiteKey, *spelledv1.Site]
 	}
 	// SiteWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Site has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Site has its methods, and a write returns once reads on this node see it.
 	SiteWriter struct {
 		*runtime.Writer[SiteKey, *spelledv1.Site]
 	}
@@ -70,7 +70,7 @@ type (
 		*runtime.Table[PageKey, *spelledv1.Page]
 	}
 	// PageWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Page has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Page has its methods, and a write returns once reads on this node see it.
 	PageWriter struct {
 		*runtime.KeyedWriter[PageKey, *spelledv1.Page]
 	}
@@ -108,7 +108,7 @@ type (
 		*runtime.Table[ZoneKey, *spelledv1.Zone]
 	}
 	// ZoneWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Zone has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Zone has its methods, and a write returns once reads on this node see it.
 	ZoneWriter struct {
 		*runtime.Writer[ZoneKey, *spelledv1.Zone]
 	}
@@ -150,7 +150,7 @@ type (
 		*runtime.Table[LooseKey, *spelledv1.Loose]
 	}
 	// LooseWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Loose has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Loose has its methods, and a write returns once reads on this node see it.
 	LooseWriter struct {
 		*runtime.Writer[LooseKey, *spelledv1.Loose]
 	}
@@ -290,7 +290,9 @@ func (t SiteTable) GetRow(ctx context.Context, key SiteKey) (SiteRow, bool, erro
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(SiteDesc), and on a table from At.
 func (t SiteTable) Peek(key SiteKey) (*spelledv1.Site, bool) { return t.Table.Peek(key) }
 
@@ -402,6 +404,16 @@ func (w SiteWriter) Delete(ctx context.Context, key SiteKey, opts ...runtime.Del
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w SiteWriter) PutIn(batch *runtime.Batch, row *spelledv1.Site) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w SiteWriter) CreateIn(batch *runtime.Batch, row *spelledv1.Site) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w SiteWriter) UpdateIn(batch *runtime.Batch, row *spelledv1.Site, rev SiteRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w SiteWriter) DeleteIn(batch *runtime.Batch, key SiteKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -424,7 +436,7 @@ func NewSiteWriter(b runtime.Bucket, opts ...runtime.WriterOption) SiteWriter {
 	return SiteWriter{runtime.NewWriter(b, SiteDesc, opts...)}
 }
 
-// ParseSite parses one entry of the bucket. It needs no fold.
+// ParseSite parses one entry of the bucket. It needs no running node.
 func ParseSite(r runtime.RawEntry) (SiteEvent, *runtime.Rejection) { return SiteDesc.Parse(r) }
 
 // WithSiteHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -487,7 +499,9 @@ func (t PageTable) GetRow(ctx context.Context, key PageKey) (PageRow, bool, erro
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(PageDesc), and on a table from At.
 func (t PageTable) Peek(key PageKey) (*spelledv1.Page, bool) { return t.Table.Peek(key) }
 
@@ -564,6 +578,16 @@ func (w PageWriter) PutInAt(batch *runtime.Batch, key PageKey, row *spelledv1.Pa
 	w.KeyedWriter.PutInAt(batch, key, row)
 }
 
+// CreateInAt adds a CreateAt to an atomic batch. Commit fails if the row exists.
+func (w PageWriter) CreateInAt(batch *runtime.Batch, key PageKey, row *spelledv1.Page) {
+	w.KeyedWriter.CreateInAt(batch, key, row)
+}
+
+// UpdateInAt adds an UpdateAt to an atomic batch. Commit fails unless the row is at rev.
+func (w PageWriter) UpdateInAt(batch *runtime.Batch, key PageKey, row *spelledv1.Page, rev PageRev) {
+	w.KeyedWriter.UpdateInAt(batch, key, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w PageWriter) DeleteIn(batch *runtime.Batch, key PageKey, opts ...runtime.DeleteOption) {
 	w.KeyedWriter.DeleteIn(batch, key, opts...)
@@ -586,7 +610,7 @@ func NewPageWriter(b runtime.Bucket, opts ...runtime.WriterOption) PageWriter {
 	return PageWriter{runtime.NewKeyedWriter(b, PageDesc, opts...)}
 }
 
-// ParsePage parses one entry of the bucket. It needs no fold.
+// ParsePage parses one entry of the bucket. It needs no running node.
 func ParsePage(r runtime.RawEntry) (PageEvent, *runtime.Rejection) { return PageDesc.Parse(r) }
 
 // WithPageHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -643,7 +667,9 @@ func (t ZoneTable) GetRow(ctx context.Context, key ZoneKey) (ZoneRow, bool, erro
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(ZoneDesc), and on a table from At.
 func (t ZoneTable) Peek(key ZoneKey) (*spelledv1.Zone, bool) { return t.Table.Peek(key) }
 
@@ -718,6 +744,16 @@ func (w ZoneWriter) Delete(ctx context.Context, key ZoneKey, opts ...runtime.Del
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w ZoneWriter) PutIn(batch *runtime.Batch, row *spelledv1.Zone) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w ZoneWriter) CreateIn(batch *runtime.Batch, row *spelledv1.Zone) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w ZoneWriter) UpdateIn(batch *runtime.Batch, row *spelledv1.Zone, rev ZoneRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w ZoneWriter) DeleteIn(batch *runtime.Batch, key ZoneKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -740,7 +776,7 @@ func NewZoneWriter(b runtime.Bucket, opts ...runtime.WriterOption) ZoneWriter {
 	return ZoneWriter{runtime.NewWriter(b, ZoneDesc, opts...)}
 }
 
-// ParseZone parses one entry of the bucket. It needs no fold.
+// ParseZone parses one entry of the bucket. It needs no running node.
 func ParseZone(r runtime.RawEntry) (ZoneEvent, *runtime.Rejection) { return ZoneDesc.Parse(r) }
 
 // WithZoneHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -817,7 +853,9 @@ func (t LooseTable) GetRow(ctx context.Context, key LooseKey) (LooseRow, bool, e
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(LooseDesc), and on a table from At.
 func (t LooseTable) Peek(key LooseKey) (*spelledv1.Loose, bool) { return t.Table.Peek(key) }
 
@@ -912,6 +950,16 @@ func (w LooseWriter) Delete(ctx context.Context, key LooseKey, opts ...runtime.D
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w LooseWriter) PutIn(batch *runtime.Batch, row *spelledv1.Loose) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w LooseWriter) CreateIn(batch *runtime.Batch, row *spelledv1.Loose) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w LooseWriter) UpdateIn(batch *runtime.Batch, row *spelledv1.Loose, rev LooseRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w LooseWriter) DeleteIn(batch *runtime.Batch, key LooseKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -934,7 +982,7 @@ func NewLooseWriter(b runtime.Bucket, opts ...runtime.WriterOption) LooseWriter 
 	return LooseWriter{runtime.NewWriter(b, LooseDesc, opts...)}
 }
 
-// ParseLoose parses one entry of the bucket. It needs no fold.
+// ParseLoose parses one entry of the bucket. It needs no running node.
 func ParseLoose(r runtime.RawEntry) (LooseEvent, *runtime.Rejection) { return LooseDesc.Parse(r) }
 
 // WithLooseHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -990,7 +1038,9 @@ func (t TotalTable) GetRow(ctx context.Context, key TotalKey) (TotalRow, bool, e
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(TotalDesc), and on a table from At.
 func (t TotalTable) Peek(key TotalKey) (*spelledv1.Total, bool) { return t.Table.Peek(key) }
 
@@ -1033,7 +1083,7 @@ func (t TotalTable) Reconcile(ctx context.Context, f func(ctx context.Context, k
 // At returns the table as of a snapshot. It is valid until the snapshot is closed.
 func (t TotalTable) At(s *runtime.Snapshot) TotalTable { return TotalTable{t.Table.At(s)} }
 
-// ParseTotal parses one entry of the bucket. It needs no fold.
+// ParseTotal parses one entry of the bucket. It needs no running node.
 func ParseTotal(r runtime.RawEntry) (TotalEvent, *runtime.Rejection) { return TotalDesc.Parse(r) }
 
 // WithTotalHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.

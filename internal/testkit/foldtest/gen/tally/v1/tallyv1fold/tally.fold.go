@@ -307,7 +307,9 @@ func (t CounterTable) GetRow(ctx context.Context, key CounterKey) (CounterRow, b
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(CounterDesc), and on a table from At.
 func (t CounterTable) Peek(key CounterKey) (*tallyv1.Counter, bool) { return t.Table.Peek(key) }
 
@@ -367,7 +369,7 @@ func (t CounterTable) PeekAllByTotal(total int64) iter.Seq2[CounterKey, *tallyv1
 	}
 }
 
-// ParseCounter parses one entry of the bucket. It needs no fold.
+// ParseCounter parses one entry of the bucket. It needs no running node.
 func ParseCounter(r runtime.RawEntry) (CounterEvent, *runtime.Rejection) { return CounterDesc.Parse(r) }
 
 // WithCounterHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -421,7 +423,9 @@ func (t NoteTable) GetRow(ctx context.Context, key NoteKey) (NoteRow, bool, erro
 	return t.UnorderedTable.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(NoteDesc), and on a table from At.
 func (t NoteTable) Peek(key NoteKey) (*tallyv1.Note, bool) { return t.UnorderedTable.Peek(key) }
 
@@ -459,7 +463,7 @@ func (t NoteTable) Reconcile(ctx context.Context, f func(ctx context.Context, ke
 // At returns the table as of a snapshot. It is valid until the snapshot is closed.
 func (t NoteTable) At(s *runtime.Snapshot) NoteTable { return NoteTable{t.UnorderedTable.At(s)} }
 
-// ParseNote parses one entry of the bucket. It needs no fold.
+// ParseNote parses one entry of the bucket. It needs no running node.
 func ParseNote(r runtime.RawEntry) (NoteEvent, *runtime.Rejection) { return NoteDesc.Parse(r) }
 
 // WithNoteHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -515,7 +519,9 @@ func (t PageTable) GetRow(ctx context.Context, key PageKey) (PageRow, bool, erro
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(PageDesc), and on a table from At.
 func (t PageTable) Peek(key PageKey) (*tallyv1.Page, bool) { return t.Table.Peek(key) }
 
@@ -558,7 +564,7 @@ func (t PageTable) Reconcile(ctx context.Context, f func(ctx context.Context, ke
 // At returns the table as of a snapshot. It is valid until the snapshot is closed.
 func (t PageTable) At(s *runtime.Snapshot) PageTable { return PageTable{t.Table.At(s)} }
 
-// ParsePage parses one entry of the bucket. It needs no fold.
+// ParsePage parses one entry of the bucket. It needs no running node.
 func ParsePage(r runtime.RawEntry) (PageEvent, *runtime.Rejection) { return PageDesc.Parse(r) }
 
 // WithPageHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -614,7 +620,9 @@ func (t ClaimTable) GetRow(ctx context.Context, key ClaimKey) (ClaimRow, bool, e
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(ClaimDesc), and on a table from At.
 func (t ClaimTable) Peek(key ClaimKey) (*tallyv1.Claim, bool) { return t.Table.Peek(key) }
 
@@ -675,7 +683,7 @@ func (t ClaimTable) PeekAllByHost(domain string) iter.Seq2[ClaimKey, *tallyv1.Cl
 	}
 }
 
-// ParseClaim parses one entry of the bucket. It needs no fold.
+// ParseClaim parses one entry of the bucket. It needs no running node.
 func ParseClaim(r runtime.RawEntry) (ClaimEvent, *runtime.Rejection) { return ClaimDesc.Parse(r) }
 
 // WithClaimHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.

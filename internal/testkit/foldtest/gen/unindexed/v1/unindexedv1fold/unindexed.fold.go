@@ -23,7 +23,7 @@ type (
 		*runtime.Table[RouteKey, *unindexedv1.Route]
 	}
 	// RouteWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Route has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Route has its methods, and a write returns once reads on this node see it.
 	RouteWriter struct {
 		*runtime.Writer[RouteKey, *unindexedv1.Route]
 	}
@@ -91,7 +91,9 @@ func (t RouteTable) GetRow(ctx context.Context, key RouteKey) (RouteRow, bool, e
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(RouteDesc), and on a table from At.
 func (t RouteTable) Peek(key RouteKey) (*unindexedv1.Route, bool) { return t.Table.Peek(key) }
 
@@ -166,6 +168,16 @@ func (w RouteWriter) Delete(ctx context.Context, key RouteKey, opts ...runtime.D
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w RouteWriter) PutIn(batch *runtime.Batch, row *unindexedv1.Route) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w RouteWriter) CreateIn(batch *runtime.Batch, row *unindexedv1.Route) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w RouteWriter) UpdateIn(batch *runtime.Batch, row *unindexedv1.Route, rev RouteRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w RouteWriter) DeleteIn(batch *runtime.Batch, key RouteKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -188,7 +200,7 @@ func NewRouteWriter(b runtime.Bucket, opts ...runtime.WriterOption) RouteWriter 
 	return RouteWriter{runtime.NewWriter(b, RouteDesc, opts...)}
 }
 
-// ParseRoute parses one entry of the bucket. It needs no fold.
+// ParseRoute parses one entry of the bucket. It needs no running node.
 func ParseRoute(r runtime.RawEntry) (RouteEvent, *runtime.Rejection) { return RouteDesc.Parse(r) }
 
 // WithRouteHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.

@@ -16,7 +16,8 @@ type (
 	SameTables struct {
 		Thing ThingReadWriter
 	}
-	// ThingReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// ThingReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [ThingTable] and [ThingWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, samepkgv1.Same)

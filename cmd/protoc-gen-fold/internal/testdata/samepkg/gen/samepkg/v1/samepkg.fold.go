@@ -24,7 +24,7 @@ type (
 		*runtime.Table[ThingKey, *Thing]
 	}
 	// ThingWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Thing has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Thing has its methods, and a write returns once reads on this node see it.
 	ThingWriter struct {
 		*runtime.Writer[ThingKey, *Thing]
 	}
@@ -92,7 +92,9 @@ func (t ThingTable) GetRow(ctx context.Context, key ThingKey) (ThingRow, bool, e
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(ThingDesc), and on a table from At.
 func (t ThingTable) Peek(key ThingKey) (*Thing, bool) { return t.Table.Peek(key) }
 
@@ -167,6 +169,14 @@ func (w ThingWriter) Delete(ctx context.Context, key ThingKey, opts ...runtime.D
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w ThingWriter) PutIn(batch *runtime.Batch, row *Thing) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w ThingWriter) CreateIn(batch *runtime.Batch, row *Thing) { w.Writer.CreateIn(batch, row) }
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w ThingWriter) UpdateIn(batch *runtime.Batch, row *Thing, rev ThingRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w ThingWriter) DeleteIn(batch *runtime.Batch, key ThingKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -189,7 +199,7 @@ func NewThingWriter(b runtime.Bucket, opts ...runtime.WriterOption) ThingWriter 
 	return ThingWriter{runtime.NewWriter(b, ThingDesc, opts...)}
 }
 
-// ParseThing parses one entry of the bucket. It needs no fold.
+// ParseThing parses one entry of the bucket. It needs no running node.
 func ParseThing(r runtime.RawEntry) (ThingEvent, *runtime.Rejection) { return ThingDesc.Parse(r) }
 
 // WithThingHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.

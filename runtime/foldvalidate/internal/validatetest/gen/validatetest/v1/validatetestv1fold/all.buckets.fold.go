@@ -28,7 +28,8 @@ type (
 		Secret  SecretReadWriter
 		Broken  BrokenReadWriter
 	}
-	// AccountReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// AccountReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [AccountTable] and [AccountWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, validatetestv1fold.Test)
@@ -37,7 +38,8 @@ type (
 		AccountTable
 		AccountWriter
 	}
-	// SecretReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// SecretReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [SecretTable] and [SecretWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, validatetestv1fold.Test)
@@ -46,7 +48,8 @@ type (
 		SecretTable
 		SecretWriter
 	}
-	// BrokenReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// BrokenReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [BrokenTable] and [BrokenWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, validatetestv1fold.Test)

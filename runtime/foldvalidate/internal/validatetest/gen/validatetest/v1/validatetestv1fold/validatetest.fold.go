@@ -22,7 +22,7 @@ type (
 		*runtime.Table[AccountKey, *validatetestv1.Account]
 	}
 	// AccountWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Account has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Account has its methods, and a write returns once reads on this node see it.
 	AccountWriter struct {
 		*runtime.Writer[AccountKey, *validatetestv1.Account]
 	}
@@ -60,7 +60,7 @@ type (
 		*runtime.Table[SecretKey, *validatetestv1.Secret]
 	}
 	// SecretWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Secret has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Secret has its methods, and a write returns once reads on this node see it.
 	SecretWriter struct {
 		*runtime.Writer[SecretKey, *validatetestv1.Secret]
 	}
@@ -98,7 +98,7 @@ type (
 		*runtime.Table[BrokenKey, *validatetestv1.Broken]
 	}
 	// BrokenWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Broken has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Broken has its methods, and a write returns once reads on this node see it.
 	BrokenWriter struct {
 		*runtime.Writer[BrokenKey, *validatetestv1.Broken]
 	}
@@ -171,7 +171,9 @@ func (t AccountTable) GetRow(ctx context.Context, key AccountKey) (AccountRow, b
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(AccountDesc), and on a table from At.
 func (t AccountTable) Peek(key AccountKey) (*validatetestv1.Account, bool) { return t.Table.Peek(key) }
 
@@ -248,6 +250,16 @@ func (w AccountWriter) PutIn(batch *runtime.Batch, row *validatetestv1.Account) 
 	w.Writer.PutIn(batch, row)
 }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w AccountWriter) CreateIn(batch *runtime.Batch, row *validatetestv1.Account) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w AccountWriter) UpdateIn(batch *runtime.Batch, row *validatetestv1.Account, rev AccountRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w AccountWriter) DeleteIn(batch *runtime.Batch, key AccountKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -270,7 +282,7 @@ func NewAccountWriter(b runtime.Bucket, opts ...runtime.WriterOption) AccountWri
 	return AccountWriter{runtime.NewWriter(b, AccountDesc, opts...)}
 }
 
-// ParseAccount parses one entry of the bucket. It needs no fold.
+// ParseAccount parses one entry of the bucket. It needs no running node.
 func ParseAccount(r runtime.RawEntry) (AccountEvent, *runtime.Rejection) { return AccountDesc.Parse(r) }
 
 // WithAccountHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -326,7 +338,9 @@ func (t SecretTable) GetRow(ctx context.Context, key SecretKey) (SecretRow, bool
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(SecretDesc), and on a table from At.
 func (t SecretTable) Peek(key SecretKey) (*validatetestv1.Secret, bool) { return t.Table.Peek(key) }
 
@@ -403,6 +417,16 @@ func (w SecretWriter) PutIn(batch *runtime.Batch, row *validatetestv1.Secret) {
 	w.Writer.PutIn(batch, row)
 }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w SecretWriter) CreateIn(batch *runtime.Batch, row *validatetestv1.Secret) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w SecretWriter) UpdateIn(batch *runtime.Batch, row *validatetestv1.Secret, rev SecretRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w SecretWriter) DeleteIn(batch *runtime.Batch, key SecretKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -425,7 +449,7 @@ func NewSecretWriter(b runtime.Bucket, opts ...runtime.WriterOption) SecretWrite
 	return SecretWriter{runtime.NewWriter(b, SecretDesc, opts...)}
 }
 
-// ParseSecret parses one entry of the bucket. It needs no fold.
+// ParseSecret parses one entry of the bucket. It needs no running node.
 func ParseSecret(r runtime.RawEntry) (SecretEvent, *runtime.Rejection) { return SecretDesc.Parse(r) }
 
 // WithSecretHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -481,7 +505,9 @@ func (t BrokenTable) GetRow(ctx context.Context, key BrokenKey) (BrokenRow, bool
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(BrokenDesc), and on a table from At.
 func (t BrokenTable) Peek(key BrokenKey) (*validatetestv1.Broken, bool) { return t.Table.Peek(key) }
 
@@ -558,6 +584,16 @@ func (w BrokenWriter) PutIn(batch *runtime.Batch, row *validatetestv1.Broken) {
 	w.Writer.PutIn(batch, row)
 }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w BrokenWriter) CreateIn(batch *runtime.Batch, row *validatetestv1.Broken) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w BrokenWriter) UpdateIn(batch *runtime.Batch, row *validatetestv1.Broken, rev BrokenRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w BrokenWriter) DeleteIn(batch *runtime.Batch, key BrokenKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -580,7 +616,7 @@ func NewBrokenWriter(b runtime.Bucket, opts ...runtime.WriterOption) BrokenWrite
 	return BrokenWriter{runtime.NewWriter(b, BrokenDesc, opts...)}
 }
 
-// ParseBroken parses one entry of the bucket. It needs no fold.
+// ParseBroken parses one entry of the bucket. It needs no running node.
 func ParseBroken(r runtime.RawEntry) (BrokenEvent, *runtime.Rejection) { return BrokenDesc.Parse(r) }
 
 // WithBrokenHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.

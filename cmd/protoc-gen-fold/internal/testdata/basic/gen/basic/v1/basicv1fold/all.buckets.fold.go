@@ -31,7 +31,8 @@ type (
 	AccountsTables struct {
 		User UserReadWriter
 	}
-	// UserReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// UserReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [UserTable] and [UserWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, basicv1fold.Accounts)
@@ -58,7 +59,8 @@ type (
 		Host_Slot Host_SlotReadWriter
 		Origin    OriginReadWriter
 	}
-	// HostReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// HostReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [HostTable] and [HostWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, basicv1fold.Edge)
@@ -67,7 +69,8 @@ type (
 		HostTable
 		HostWriter
 	}
-	// Host_SlotReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// Host_SlotReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [Host_SlotTable] and [Host_SlotWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, basicv1fold.Edge)
@@ -76,7 +79,8 @@ type (
 		Host_SlotTable
 		Host_SlotWriter
 	}
-	// OriginReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// OriginReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [OriginTable] and [OriginWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, basicv1fold.Edge)

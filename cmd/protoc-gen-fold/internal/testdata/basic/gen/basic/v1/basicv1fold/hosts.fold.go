@@ -23,7 +23,7 @@ type (
 		*runtime.Table[HostKey, *basicv1.Host]
 	}
 	// HostWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Host has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Host has its methods, and a write returns once reads on this node see it.
 	HostWriter struct {
 		*runtime.Writer[HostKey, *basicv1.Host]
 	}
@@ -64,7 +64,7 @@ type (
 		*runtime.Table[Host_SlotKey, *basicv1.Host_Slot]
 	}
 	// Host_SlotWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Host_Slot has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Host_Slot has its methods, and a write returns once reads on this node see it.
 	Host_SlotWriter struct {
 		*runtime.Writer[Host_SlotKey, *basicv1.Host_Slot]
 	}
@@ -101,7 +101,7 @@ type (
 		*runtime.Table[OriginKey, *basicv1.HttpOrigin]
 	}
 	// OriginWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Origin has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Origin has its methods, and a write returns once reads on this node see it.
 	OriginWriter struct {
 		*runtime.Writer[OriginKey, *basicv1.HttpOrigin]
 	}
@@ -175,7 +175,9 @@ func (t HostTable) GetRow(ctx context.Context, key HostKey) (HostRow, bool, erro
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(HostDesc), and on a table from At.
 func (t HostTable) Peek(key HostKey) (*basicv1.Host, bool) { return t.Table.Peek(key) }
 
@@ -250,6 +252,14 @@ func (w HostWriter) Delete(ctx context.Context, key HostKey, opts ...runtime.Del
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w HostWriter) PutIn(batch *runtime.Batch, row *basicv1.Host) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w HostWriter) CreateIn(batch *runtime.Batch, row *basicv1.Host) { w.Writer.CreateIn(batch, row) }
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w HostWriter) UpdateIn(batch *runtime.Batch, row *basicv1.Host, rev HostRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w HostWriter) DeleteIn(batch *runtime.Batch, key HostKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -272,7 +282,7 @@ func NewHostWriter(b runtime.Bucket, opts ...runtime.WriterOption) HostWriter {
 	return HostWriter{runtime.NewWriter(b, HostDesc, opts...)}
 }
 
-// ParseHost parses one entry of the bucket. It needs no fold.
+// ParseHost parses one entry of the bucket. It needs no running node.
 func ParseHost(r runtime.RawEntry) (HostEvent, *runtime.Rejection) { return HostDesc.Parse(r) }
 
 // WithHostHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -333,7 +343,9 @@ func (t Host_SlotTable) GetRow(ctx context.Context, key Host_SlotKey) (Host_Slot
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(Host_SlotDesc), and on a table from At.
 func (t Host_SlotTable) Peek(key Host_SlotKey) (*basicv1.Host_Slot, bool) { return t.Table.Peek(key) }
 
@@ -410,6 +422,16 @@ func (w Host_SlotWriter) PutIn(batch *runtime.Batch, row *basicv1.Host_Slot) {
 	w.Writer.PutIn(batch, row)
 }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w Host_SlotWriter) CreateIn(batch *runtime.Batch, row *basicv1.Host_Slot) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w Host_SlotWriter) UpdateIn(batch *runtime.Batch, row *basicv1.Host_Slot, rev Host_SlotRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w Host_SlotWriter) DeleteIn(batch *runtime.Batch, key Host_SlotKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -432,7 +454,7 @@ func NewHost_SlotWriter(b runtime.Bucket, opts ...runtime.WriterOption) Host_Slo
 	return Host_SlotWriter{runtime.NewWriter(b, Host_SlotDesc, opts...)}
 }
 
-// ParseHost_Slot parses one entry of the bucket. It needs no fold.
+// ParseHost_Slot parses one entry of the bucket. It needs no running node.
 func ParseHost_Slot(r runtime.RawEntry) (Host_SlotEvent, *runtime.Rejection) {
 	return Host_SlotDesc.Parse(r)
 }
@@ -492,7 +514,9 @@ func (t OriginTable) GetRow(ctx context.Context, key OriginKey) (OriginRow, bool
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(OriginDesc), and on a table from At.
 func (t OriginTable) Peek(key OriginKey) (*basicv1.HttpOrigin, bool) { return t.Table.Peek(key) }
 
@@ -569,6 +593,16 @@ func (w OriginWriter) PutIn(batch *runtime.Batch, row *basicv1.HttpOrigin) {
 	w.Writer.PutIn(batch, row)
 }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w OriginWriter) CreateIn(batch *runtime.Batch, row *basicv1.HttpOrigin) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w OriginWriter) UpdateIn(batch *runtime.Batch, row *basicv1.HttpOrigin, rev OriginRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w OriginWriter) DeleteIn(batch *runtime.Batch, key OriginKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -591,7 +625,7 @@ func NewOriginWriter(b runtime.Bucket, opts ...runtime.WriterOption) OriginWrite
 	return OriginWriter{runtime.NewWriter(b, OriginDesc, opts...)}
 }
 
-// ParseOrigin parses one entry of the bucket. It needs no fold.
+// ParseOrigin parses one entry of the bucket. It needs no running node.
 func ParseOrigin(r runtime.RawEntry) (OriginEvent, *runtime.Rejection) { return OriginDesc.Parse(r) }
 
 // WithOriginHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.

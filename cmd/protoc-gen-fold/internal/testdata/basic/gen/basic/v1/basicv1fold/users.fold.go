@@ -22,7 +22,7 @@ type (
 		*runtime.Table[UserKey, *basicv1.User]
 	}
 	// UserWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.User has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.User has its methods, and a write returns once reads on this node see it.
 	UserWriter struct {
 		*runtime.Writer[UserKey, *basicv1.User]
 	}
@@ -87,7 +87,9 @@ func (t UserTable) GetRow(ctx context.Context, key UserKey) (UserRow, bool, erro
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(UserDesc), and on a table from At.
 func (t UserTable) Peek(key UserKey) (*basicv1.User, bool) { return t.Table.Peek(key) }
 
@@ -162,6 +164,14 @@ func (w UserWriter) Delete(ctx context.Context, key UserKey, opts ...runtime.Del
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w UserWriter) PutIn(batch *runtime.Batch, row *basicv1.User) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w UserWriter) CreateIn(batch *runtime.Batch, row *basicv1.User) { w.Writer.CreateIn(batch, row) }
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w UserWriter) UpdateIn(batch *runtime.Batch, row *basicv1.User, rev UserRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w UserWriter) DeleteIn(batch *runtime.Batch, key UserKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -184,7 +194,7 @@ func NewUserWriter(b runtime.Bucket, opts ...runtime.WriterOption) UserWriter {
 	return UserWriter{runtime.NewWriter(b, UserDesc, opts...)}
 }
 
-// ParseUser parses one entry of the bucket. It needs no fold.
+// ParseUser parses one entry of the bucket. It needs no running node.
 func ParseUser(r runtime.RawEntry) (UserEvent, *runtime.Rejection) { return UserDesc.Parse(r) }
 
 // WithUserHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.

@@ -22,7 +22,8 @@ type (
 	CollideTables struct {
 		Item ItemReadWriter
 	}
-	// ItemReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// ItemReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [ItemTable] and [ItemWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, foldfold.Collide)

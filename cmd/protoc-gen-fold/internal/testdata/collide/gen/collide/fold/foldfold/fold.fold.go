@@ -25,7 +25,7 @@ type (
 		*runtime.Table[ItemKey, *foldpb.Item]
 	}
 	// ItemWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Item has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Item has its methods, and a write returns once reads on this node see it.
 	ItemWriter struct {
 		*runtime.Writer[ItemKey, *foldpb.Item]
 	}
@@ -93,7 +93,9 @@ func (t ItemTable) GetRow(ctx context.Context, key ItemKey) (ItemRow, bool, erro
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(ItemDesc), and on a table from At.
 func (t ItemTable) Peek(key ItemKey) (*foldpb.Item, bool) { return t.Table.Peek(key) }
 
@@ -168,6 +170,14 @@ func (w ItemWriter) Delete(ctx context.Context, key ItemKey, opts ...runtime.Del
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w ItemWriter) PutIn(batch *runtime.Batch, row *foldpb.Item) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w ItemWriter) CreateIn(batch *runtime.Batch, row *foldpb.Item) { w.Writer.CreateIn(batch, row) }
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w ItemWriter) UpdateIn(batch *runtime.Batch, row *foldpb.Item, rev ItemRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w ItemWriter) DeleteIn(batch *runtime.Batch, key ItemKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -190,7 +200,7 @@ func NewItemWriter(b runtime.Bucket, opts ...runtime.WriterOption) ItemWriter {
 	return ItemWriter{runtime.NewWriter(b, ItemDesc, opts...)}
 }
 
-// ParseItem parses one entry of the bucket. It needs no fold.
+// ParseItem parses one entry of the bucket. It needs no running node.
 func ParseItem(r runtime.RawEntry) (ItemEvent, *runtime.Rejection) { return ItemDesc.Parse(r) }
 
 // WithItemHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.

@@ -31,7 +31,8 @@ type (
 		Import ImportReadWriter
 		Get    GetReadWriter
 	}
-	// WordReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// WordReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [WordTable] and [WordWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, errfold.Collide)
@@ -40,7 +41,8 @@ type (
 		WordTable
 		WordWriter
 	}
-	// NameReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// NameReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [NameTable] and [NameWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, errfold.Collide)
@@ -49,7 +51,8 @@ type (
 		NameTable
 		NameWriter
 	}
-	// ImportReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// ImportReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [ImportTable] and [ImportWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, errfold.Collide)
@@ -58,7 +61,8 @@ type (
 		ImportTable
 		ImportWriter
 	}
-	// GetReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// GetReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [GetTable] and [GetWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, errfold.Collide)

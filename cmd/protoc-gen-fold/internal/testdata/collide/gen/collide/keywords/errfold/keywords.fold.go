@@ -26,7 +26,7 @@ type (
 		*runtime.Table[WordKey, *errpb.Word]
 	}
 	// WordWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Word has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Word has its methods, and a write returns once reads on this node see it.
 	WordWriter struct {
 		*runtime.Writer[WordKey, *errpb.Word]
 	}
@@ -64,7 +64,7 @@ type (
 		*runtime.Table[NameKey, *errpb.Name]
 	}
 	// NameWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Name has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Name has its methods, and a write returns once reads on this node see it.
 	NameWriter struct {
 		*runtime.Writer[NameKey, *errpb.Name]
 	}
@@ -107,7 +107,7 @@ type (
 		*runtime.Table[ImportKey, *errpb.Import]
 	}
 	// ImportWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Import has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Import has its methods, and a write returns once reads on this node see it.
 	ImportWriter struct {
 		*runtime.Writer[ImportKey, *errpb.Import]
 	}
@@ -144,7 +144,7 @@ type (
 		*runtime.Table[GetKey, *errpb.Get]
 	}
 	// GetWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Get has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Get has its methods, and a write returns once reads on this node see it.
 	GetWriter struct {
 		*runtime.Writer[GetKey, *errpb.Get]
 	}
@@ -241,7 +241,9 @@ func (t WordTable) GetRow(ctx context.Context, key WordKey) (WordRow, bool, erro
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(WordDesc), and on a table from At.
 func (t WordTable) Peek(key WordKey) (*errpb.Word, bool) { return t.Table.Peek(key) }
 
@@ -316,6 +318,14 @@ func (w WordWriter) Delete(ctx context.Context, key WordKey, opts ...runtime.Del
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w WordWriter) PutIn(batch *runtime.Batch, row *errpb.Word) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w WordWriter) CreateIn(batch *runtime.Batch, row *errpb.Word) { w.Writer.CreateIn(batch, row) }
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w WordWriter) UpdateIn(batch *runtime.Batch, row *errpb.Word, rev WordRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w WordWriter) DeleteIn(batch *runtime.Batch, key WordKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -338,7 +348,7 @@ func NewWordWriter(b runtime.Bucket, opts ...runtime.WriterOption) WordWriter {
 	return WordWriter{runtime.NewWriter(b, WordDesc, opts...)}
 }
 
-// ParseWord parses one entry of the bucket. It needs no fold.
+// ParseWord parses one entry of the bucket. It needs no running node.
 func ParseWord(r runtime.RawEntry) (WordEvent, *runtime.Rejection) { return WordDesc.Parse(r) }
 
 // WithWordHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -407,7 +417,9 @@ func (t NameTable) GetRow(ctx context.Context, key NameKey) (NameRow, bool, erro
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(NameDesc), and on a table from At.
 func (t NameTable) Peek(key NameKey) (*errpb.Name, bool) { return t.Table.Peek(key) }
 
@@ -482,6 +494,14 @@ func (w NameWriter) Delete(ctx context.Context, key NameKey, opts ...runtime.Del
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w NameWriter) PutIn(batch *runtime.Batch, row *errpb.Name) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w NameWriter) CreateIn(batch *runtime.Batch, row *errpb.Name) { w.Writer.CreateIn(batch, row) }
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w NameWriter) UpdateIn(batch *runtime.Batch, row *errpb.Name, rev NameRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w NameWriter) DeleteIn(batch *runtime.Batch, key NameKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -504,7 +524,7 @@ func NewNameWriter(b runtime.Bucket, opts ...runtime.WriterOption) NameWriter {
 	return NameWriter{runtime.NewWriter(b, NameDesc, opts...)}
 }
 
-// ParseName parses one entry of the bucket. It needs no fold.
+// ParseName parses one entry of the bucket. It needs no running node.
 func ParseName(r runtime.RawEntry) (NameEvent, *runtime.Rejection) { return NameDesc.Parse(r) }
 
 // WithNameHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -578,7 +598,9 @@ func (t ImportTable) GetRow(ctx context.Context, key ImportKey) (ImportRow, bool
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(ImportDesc), and on a table from At.
 func (t ImportTable) Peek(key ImportKey) (*errpb.Import, bool) { return t.Table.Peek(key) }
 
@@ -653,6 +675,16 @@ func (w ImportWriter) Delete(ctx context.Context, key ImportKey, opts ...runtime
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w ImportWriter) PutIn(batch *runtime.Batch, row *errpb.Import) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w ImportWriter) CreateIn(batch *runtime.Batch, row *errpb.Import) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w ImportWriter) UpdateIn(batch *runtime.Batch, row *errpb.Import, rev ImportRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w ImportWriter) DeleteIn(batch *runtime.Batch, key ImportKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -675,7 +707,7 @@ func NewImportWriter(b runtime.Bucket, opts ...runtime.WriterOption) ImportWrite
 	return ImportWriter{runtime.NewWriter(b, ImportDesc, opts...)}
 }
 
-// ParseImport parses one entry of the bucket. It needs no fold.
+// ParseImport parses one entry of the bucket. It needs no running node.
 func ParseImport(r runtime.RawEntry) (ImportEvent, *runtime.Rejection) { return ImportDesc.Parse(r) }
 
 // WithImportHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -734,7 +766,9 @@ func (t GetTable) GetRow(ctx context.Context, key GetKey) (GetRow, bool, error) 
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(GetDesc), and on a table from At.
 func (t GetTable) Peek(key GetKey) (*errpb.Get, bool) { return t.Table.Peek(key) }
 
@@ -809,6 +843,14 @@ func (w GetWriter) Delete(ctx context.Context, key GetKey, opts ...runtime.Delet
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w GetWriter) PutIn(batch *runtime.Batch, row *errpb.Get) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w GetWriter) CreateIn(batch *runtime.Batch, row *errpb.Get) { w.Writer.CreateIn(batch, row) }
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w GetWriter) UpdateIn(batch *runtime.Batch, row *errpb.Get, rev GetRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w GetWriter) DeleteIn(batch *runtime.Batch, key GetKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -831,7 +873,7 @@ func NewGetWriter(b runtime.Bucket, opts ...runtime.WriterOption) GetWriter {
 	return GetWriter{runtime.NewWriter(b, GetDesc, opts...)}
 }
 
-// ParseGet parses one entry of the bucket. It needs no fold.
+// ParseGet parses one entry of the bucket. It needs no running node.
 func ParseGet(r runtime.RawEntry) (GetEvent, *runtime.Rejection) { return GetDesc.Parse(r) }
 
 // WithGetHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.

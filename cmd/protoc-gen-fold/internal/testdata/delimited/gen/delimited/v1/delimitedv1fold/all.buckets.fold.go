@@ -22,7 +22,8 @@ type (
 	EdgeTables struct {
 		Run RunReadWriter
 	}
-	// RunReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// RunReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [RunTable] and [RunWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, delimitedv1fold.Edge)

@@ -22,7 +22,7 @@ type (
 		*runtime.Table[RunKey, *delimitedv1.Run]
 	}
 	// RunWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Run has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Run has its methods, and a write returns once reads on this node see it.
 	RunWriter struct {
 		*runtime.Writer[RunKey, *delimitedv1.Run]
 	}
@@ -88,7 +88,9 @@ func (t RunTable) GetRow(ctx context.Context, key RunKey) (RunRow, bool, error) 
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(RunDesc), and on a table from At.
 func (t RunTable) Peek(key RunKey) (*delimitedv1.Run, bool) { return t.Table.Peek(key) }
 
@@ -203,6 +205,16 @@ func (w RunWriter) Delete(ctx context.Context, key RunKey, opts ...runtime.Delet
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w RunWriter) PutIn(batch *runtime.Batch, row *delimitedv1.Run) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w RunWriter) CreateIn(batch *runtime.Batch, row *delimitedv1.Run) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w RunWriter) UpdateIn(batch *runtime.Batch, row *delimitedv1.Run, rev RunRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w RunWriter) DeleteIn(batch *runtime.Batch, key RunKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -225,7 +237,7 @@ func NewRunWriter(b runtime.Bucket, opts ...runtime.WriterOption) RunWriter {
 	return RunWriter{runtime.NewWriter(b, RunDesc, opts...)}
 }
 
-// ParseRun parses one entry of the bucket. It needs no fold.
+// ParseRun parses one entry of the bucket. It needs no running node.
 func ParseRun(r runtime.RawEntry) (RunEvent, *runtime.Rejection) { return RunDesc.Parse(r) }
 
 // WithRunHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.

@@ -25,7 +25,8 @@ type (
 		Entry EntryReadWriter
 		Only  OnlyReadWriter
 	}
-	// EntryReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// EntryReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [EntryTable] and [EntryWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, fillv1fold.Fill)
@@ -34,7 +35,8 @@ type (
 		EntryTable
 		EntryWriter
 	}
-	// OnlyReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// OnlyReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [OnlyTable] and [OnlyWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, fillv1fold.Fill)

@@ -29,7 +29,7 @@ type (
 		*runtime.Table[EntryKey, *fillv1.Entry]
 	}
 	// EntryWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Entry has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Entry has its methods, and a write returns once reads on this node see it.
 	EntryWriter struct {
 		*runtime.Writer[EntryKey, *fillv1.Entry]
 	}
@@ -66,7 +66,7 @@ type (
 		*runtime.Table[OnlyKey, *fillv1.Only]
 	}
 	// OnlyWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Only has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Only has its methods, and a write returns once reads on this node see it.
 	OnlyWriter struct {
 		*runtime.Writer[OnlyKey, *fillv1.Only]
 	}
@@ -170,7 +170,9 @@ func (t EntryTable) GetRow(ctx context.Context, key EntryKey) (EntryRow, bool, e
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(EntryDesc), and on a table from At.
 func (t EntryTable) Peek(key EntryKey) (*fillv1.Entry, bool) { return t.Table.Peek(key) }
 
@@ -245,6 +247,14 @@ func (w EntryWriter) Delete(ctx context.Context, key EntryKey, opts ...runtime.D
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w EntryWriter) PutIn(batch *runtime.Batch, row *fillv1.Entry) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w EntryWriter) CreateIn(batch *runtime.Batch, row *fillv1.Entry) { w.Writer.CreateIn(batch, row) }
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w EntryWriter) UpdateIn(batch *runtime.Batch, row *fillv1.Entry, rev EntryRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w EntryWriter) DeleteIn(batch *runtime.Batch, key EntryKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -267,7 +277,7 @@ func NewEntryWriter(b runtime.Bucket, opts ...runtime.WriterOption) EntryWriter 
 	return EntryWriter{runtime.NewWriter(b, EntryDesc, opts...)}
 }
 
-// ParseEntry parses one entry of the bucket. It needs no fold.
+// ParseEntry parses one entry of the bucket. It needs no running node.
 func ParseEntry(r runtime.RawEntry) (EntryEvent, *runtime.Rejection) { return EntryDesc.Parse(r) }
 
 // WithEntryHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -323,7 +333,9 @@ func (t OnlyTable) GetRow(ctx context.Context, key OnlyKey) (OnlyRow, bool, erro
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(OnlyDesc), and on a table from At.
 func (t OnlyTable) Peek(key OnlyKey) (*fillv1.Only, bool) { return t.Table.Peek(key) }
 
@@ -398,6 +410,14 @@ func (w OnlyWriter) Delete(ctx context.Context, key OnlyKey, opts ...runtime.Del
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w OnlyWriter) PutIn(batch *runtime.Batch, row *fillv1.Only) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w OnlyWriter) CreateIn(batch *runtime.Batch, row *fillv1.Only) { w.Writer.CreateIn(batch, row) }
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w OnlyWriter) UpdateIn(batch *runtime.Batch, row *fillv1.Only, rev OnlyRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w OnlyWriter) DeleteIn(batch *runtime.Batch, key OnlyKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -420,7 +440,7 @@ func NewOnlyWriter(b runtime.Bucket, opts ...runtime.WriterOption) OnlyWriter {
 	return OnlyWriter{runtime.NewWriter(b, OnlyDesc, opts...)}
 }
 
-// ParseOnly parses one entry of the bucket. It needs no fold.
+// ParseOnly parses one entry of the bucket. It needs no running node.
 func ParseOnly(r runtime.RawEntry) (OnlyEvent, *runtime.Rejection) { return OnlyDesc.Parse(r) }
 
 // WithOnlyHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.

@@ -25,7 +25,8 @@ type (
 		Item      ItemReadWriter
 		Unordered UnorderedReadWriter
 	}
-	// ItemReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// ItemReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [ItemTable] and [ItemWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, indexv1fold.Index)
@@ -34,7 +35,8 @@ type (
 		ItemTable
 		ItemWriter
 	}
-	// UnorderedReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// UnorderedReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [UnorderedTable] and [UnorderedWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, indexv1fold.Index)

@@ -25,7 +25,7 @@ type (
 		*runtime.Table[ItemKey, *indexv1.Item]
 	}
 	// ItemWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Item has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Item has its methods, and a write returns once reads on this node see it.
 	ItemWriter struct {
 		*runtime.Writer[ItemKey, *indexv1.Item]
 	}
@@ -66,7 +66,7 @@ type (
 		*runtime.UnorderedTable[UnorderedKey, *indexv1.Unordered]
 	}
 	// UnorderedWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Unordered has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Unordered has its methods, and a write returns once reads on this node see it.
 	UnorderedWriter struct {
 		*runtime.KeyedWriter[UnorderedKey, *indexv1.Unordered]
 	}
@@ -143,7 +143,9 @@ func (t ItemTable) GetRow(ctx context.Context, key ItemKey) (ItemRow, bool, erro
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(ItemDesc), and on a table from At.
 func (t ItemTable) Peek(key ItemKey) (*indexv1.Item, bool) { return t.Table.Peek(key) }
 
@@ -456,6 +458,14 @@ func (w ItemWriter) Delete(ctx context.Context, key ItemKey, opts ...runtime.Del
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w ItemWriter) PutIn(batch *runtime.Batch, row *indexv1.Item) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w ItemWriter) CreateIn(batch *runtime.Batch, row *indexv1.Item) { w.Writer.CreateIn(batch, row) }
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w ItemWriter) UpdateIn(batch *runtime.Batch, row *indexv1.Item, rev ItemRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w ItemWriter) DeleteIn(batch *runtime.Batch, key ItemKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -478,7 +488,7 @@ func NewItemWriter(b runtime.Bucket, opts ...runtime.WriterOption) ItemWriter {
 	return ItemWriter{runtime.NewWriter(b, ItemDesc, opts...)}
 }
 
-// ParseItem parses one entry of the bucket. It needs no fold.
+// ParseItem parses one entry of the bucket. It needs no running node.
 func ParseItem(r runtime.RawEntry) (ItemEvent, *runtime.Rejection) { return ItemDesc.Parse(r) }
 
 // WithItemHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -536,7 +546,9 @@ func (t UnorderedTable) GetRow(ctx context.Context, key UnorderedKey) (Unordered
 	return t.UnorderedTable.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(UnorderedDesc), and on a table from At.
 func (t UnorderedTable) Peek(key UnorderedKey) (*indexv1.Unordered, bool) {
 	return t.UnorderedTable.Peek(key)
@@ -673,6 +685,16 @@ func (w UnorderedWriter) PutInAt(batch *runtime.Batch, key UnorderedKey, row *in
 	w.KeyedWriter.PutInAt(batch, key, row)
 }
 
+// CreateInAt adds a CreateAt to an atomic batch. Commit fails if the row exists.
+func (w UnorderedWriter) CreateInAt(batch *runtime.Batch, key UnorderedKey, row *indexv1.Unordered) {
+	w.KeyedWriter.CreateInAt(batch, key, row)
+}
+
+// UpdateInAt adds an UpdateAt to an atomic batch. Commit fails unless the row is at rev.
+func (w UnorderedWriter) UpdateInAt(batch *runtime.Batch, key UnorderedKey, row *indexv1.Unordered, rev UnorderedRev) {
+	w.KeyedWriter.UpdateInAt(batch, key, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w UnorderedWriter) DeleteIn(batch *runtime.Batch, key UnorderedKey, opts ...runtime.DeleteOption) {
 	w.KeyedWriter.DeleteIn(batch, key, opts...)
@@ -695,7 +717,7 @@ func NewUnorderedWriter(b runtime.Bucket, opts ...runtime.WriterOption) Unordere
 	return UnorderedWriter{runtime.NewKeyedWriter(b, UnorderedDesc, opts...)}
 }
 
-// ParseUnordered parses one entry of the bucket. It needs no fold.
+// ParseUnordered parses one entry of the bucket. It needs no running node.
 func ParseUnordered(r runtime.RawEntry) (UnorderedEvent, *runtime.Rejection) {
 	return UnorderedDesc.Parse(r)
 }

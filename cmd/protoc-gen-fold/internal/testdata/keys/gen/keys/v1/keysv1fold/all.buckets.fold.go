@@ -37,7 +37,8 @@ type (
 		Blob   BlobReadWriter
 		Mixed  MixedReadWriter
 	}
-	// PlainReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// PlainReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [PlainTable] and [PlainWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, keysv1fold.Keys)
@@ -46,7 +47,8 @@ type (
 		PlainTable
 		PlainWriter
 	}
-	// MomentReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// MomentReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [MomentTable] and [MomentWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, keysv1fold.Keys)
@@ -55,7 +57,8 @@ type (
 		MomentTable
 		MomentWriter
 	}
-	// FilledReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// FilledReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [FilledTable] and [FilledWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, keysv1fold.Keys)
@@ -64,7 +67,8 @@ type (
 		FilledTable
 		FilledWriter
 	}
-	// LeaseReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// LeaseReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [LeaseTable] and [LeaseWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, keysv1fold.Keys)
@@ -73,7 +77,8 @@ type (
 		LeaseTable
 		LeaseWriter
 	}
-	// BlobReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// BlobReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [BlobTable] and [BlobWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, keysv1fold.Keys)
@@ -82,7 +87,8 @@ type (
 		BlobTable
 		BlobWriter
 	}
-	// MixedReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// MixedReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [MixedTable] and [MixedWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, keysv1fold.Keys)

@@ -29,7 +29,7 @@ type (
 		*runtime.UnorderedTable[PlainKey, *keysv1.Plain]
 	}
 	// PlainWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Plain has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Plain has its methods, and a write returns once reads on this node see it.
 	PlainWriter struct {
 		*runtime.Writer[PlainKey, *keysv1.Plain]
 	}
@@ -70,7 +70,7 @@ type (
 		*runtime.Table[MomentKey, *keysv1.Moment]
 	}
 	// MomentWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Moment has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Moment has its methods, and a write returns once reads on this node see it.
 	MomentWriter struct {
 		*runtime.Writer[MomentKey, *keysv1.Moment]
 	}
@@ -113,7 +113,7 @@ type (
 		*runtime.UnorderedTable[FilledKey, *keysv1.Filled]
 	}
 	// FilledWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Filled has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Filled has its methods, and a write returns once reads on this node see it.
 	FilledWriter struct {
 		*runtime.Writer[FilledKey, *keysv1.Filled]
 	}
@@ -156,7 +156,7 @@ type (
 		*runtime.Table[LeaseKey, *keysv1.Lease]
 	}
 	// LeaseWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Lease has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Lease has its methods, and a write returns once reads on this node see it.
 	LeaseWriter struct {
 		*runtime.KeyedWriter[LeaseKey, *keysv1.Lease]
 	}
@@ -202,7 +202,7 @@ type (
 		*runtime.UnorderedTable[BlobKey, *keysv1.Blob]
 	}
 	// BlobWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Blob has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Blob has its methods, and a write returns once reads on this node see it.
 	BlobWriter struct {
 		*runtime.KeyedWriter[BlobKey, *keysv1.Blob]
 	}
@@ -243,7 +243,7 @@ type (
 		*runtime.Table[MixedKey, *keysv1.Mixed]
 	}
 	// MixedWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Mixed has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Mixed has its methods, and a write returns once reads on this node see it.
 	MixedWriter struct {
 		*runtime.KeyedWriter[MixedKey, *keysv1.Mixed]
 	}
@@ -376,7 +376,9 @@ func (t PlainTable) GetRow(ctx context.Context, key PlainKey) (PlainRow, bool, e
 	return t.UnorderedTable.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(PlainDesc), and on a table from At.
 func (t PlainTable) Peek(key PlainKey) (*keysv1.Plain, bool) { return t.UnorderedTable.Peek(key) }
 
@@ -446,6 +448,14 @@ func (w PlainWriter) Delete(ctx context.Context, key PlainKey, opts ...runtime.D
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w PlainWriter) PutIn(batch *runtime.Batch, row *keysv1.Plain) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w PlainWriter) CreateIn(batch *runtime.Batch, row *keysv1.Plain) { w.Writer.CreateIn(batch, row) }
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w PlainWriter) UpdateIn(batch *runtime.Batch, row *keysv1.Plain, rev PlainRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w PlainWriter) DeleteIn(batch *runtime.Batch, key PlainKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -468,7 +478,7 @@ func NewPlainWriter(b runtime.Bucket, opts ...runtime.WriterOption) PlainWriter 
 	return PlainWriter{runtime.NewWriter(b, PlainDesc, opts...)}
 }
 
-// ParsePlain parses one entry of the bucket. It needs no fold.
+// ParsePlain parses one entry of the bucket. It needs no running node.
 func ParsePlain(r runtime.RawEntry) (PlainEvent, *runtime.Rejection) { return PlainDesc.Parse(r) }
 
 // WithPlainHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -544,7 +554,9 @@ func (t MomentTable) GetRow(ctx context.Context, key MomentKey) (MomentRow, bool
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(MomentDesc), and on a table from At.
 func (t MomentTable) Peek(key MomentKey) (*keysv1.Moment, bool) { return t.Table.Peek(key) }
 
@@ -619,6 +631,16 @@ func (w MomentWriter) Delete(ctx context.Context, key MomentKey, opts ...runtime
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w MomentWriter) PutIn(batch *runtime.Batch, row *keysv1.Moment) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w MomentWriter) CreateIn(batch *runtime.Batch, row *keysv1.Moment) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w MomentWriter) UpdateIn(batch *runtime.Batch, row *keysv1.Moment, rev MomentRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w MomentWriter) DeleteIn(batch *runtime.Batch, key MomentKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -641,7 +663,7 @@ func NewMomentWriter(b runtime.Bucket, opts ...runtime.WriterOption) MomentWrite
 	return MomentWriter{runtime.NewWriter(b, MomentDesc, opts...)}
 }
 
-// ParseMoment parses one entry of the bucket. It needs no fold.
+// ParseMoment parses one entry of the bucket. It needs no running node.
 func ParseMoment(r runtime.RawEntry) (MomentEvent, *runtime.Rejection) { return MomentDesc.Parse(r) }
 
 // WithMomentHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -728,7 +750,9 @@ func (t FilledTable) GetRow(ctx context.Context, key FilledKey) (FilledRow, bool
 	return t.UnorderedTable.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(FilledDesc), and on a table from At.
 func (t FilledTable) Peek(key FilledKey) (*keysv1.Filled, bool) { return t.UnorderedTable.Peek(key) }
 
@@ -798,6 +822,16 @@ func (w FilledWriter) Delete(ctx context.Context, key FilledKey, opts ...runtime
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w FilledWriter) PutIn(batch *runtime.Batch, row *keysv1.Filled) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w FilledWriter) CreateIn(batch *runtime.Batch, row *keysv1.Filled) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w FilledWriter) UpdateIn(batch *runtime.Batch, row *keysv1.Filled, rev FilledRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w FilledWriter) DeleteIn(batch *runtime.Batch, key FilledKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -820,7 +854,7 @@ func NewFilledWriter(b runtime.Bucket, opts ...runtime.WriterOption) FilledWrite
 	return FilledWriter{runtime.NewWriter(b, FilledDesc, opts...)}
 }
 
-// ParseFilled parses one entry of the bucket. It needs no fold.
+// ParseFilled parses one entry of the bucket. It needs no running node.
 func ParseFilled(r runtime.RawEntry) (FilledEvent, *runtime.Rejection) { return FilledDesc.Parse(r) }
 
 // WithFilledHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -906,7 +940,9 @@ func (t LeaseTable) GetRow(ctx context.Context, key LeaseKey) (LeaseRow, bool, e
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(LeaseDesc), and on a table from At.
 func (t LeaseTable) Peek(key LeaseKey) (*keysv1.Lease, bool) { return t.Table.Peek(key) }
 
@@ -983,6 +1019,16 @@ func (w LeaseWriter) PutInAt(batch *runtime.Batch, key LeaseKey, row *keysv1.Lea
 	w.KeyedWriter.PutInAt(batch, key, row)
 }
 
+// CreateInAt adds a CreateAt to an atomic batch. Commit fails if the row exists.
+func (w LeaseWriter) CreateInAt(batch *runtime.Batch, key LeaseKey, row *keysv1.Lease) {
+	w.KeyedWriter.CreateInAt(batch, key, row)
+}
+
+// UpdateInAt adds an UpdateAt to an atomic batch. Commit fails unless the row is at rev.
+func (w LeaseWriter) UpdateInAt(batch *runtime.Batch, key LeaseKey, row *keysv1.Lease, rev LeaseRev) {
+	w.KeyedWriter.UpdateInAt(batch, key, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w LeaseWriter) DeleteIn(batch *runtime.Batch, key LeaseKey, opts ...runtime.DeleteOption) {
 	w.KeyedWriter.DeleteIn(batch, key, opts...)
@@ -1005,7 +1051,7 @@ func NewLeaseWriter(b runtime.Bucket, opts ...runtime.WriterOption) LeaseWriter 
 	return LeaseWriter{runtime.NewKeyedWriter(b, LeaseDesc, opts...)}
 }
 
-// ParseLease parses one entry of the bucket. It needs no fold.
+// ParseLease parses one entry of the bucket. It needs no running node.
 func ParseLease(r runtime.RawEntry) (LeaseEvent, *runtime.Rejection) { return LeaseDesc.Parse(r) }
 
 // WithLeaseHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -1087,7 +1133,9 @@ func (t BlobTable) GetRow(ctx context.Context, key BlobKey) (BlobRow, bool, erro
 	return t.UnorderedTable.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(BlobDesc), and on a table from At.
 func (t BlobTable) Peek(key BlobKey) (*keysv1.Blob, bool) { return t.UnorderedTable.Peek(key) }
 
@@ -1159,6 +1207,16 @@ func (w BlobWriter) PutInAt(batch *runtime.Batch, key BlobKey, row *keysv1.Blob)
 	w.KeyedWriter.PutInAt(batch, key, row)
 }
 
+// CreateInAt adds a CreateAt to an atomic batch. Commit fails if the row exists.
+func (w BlobWriter) CreateInAt(batch *runtime.Batch, key BlobKey, row *keysv1.Blob) {
+	w.KeyedWriter.CreateInAt(batch, key, row)
+}
+
+// UpdateInAt adds an UpdateAt to an atomic batch. Commit fails unless the row is at rev.
+func (w BlobWriter) UpdateInAt(batch *runtime.Batch, key BlobKey, row *keysv1.Blob, rev BlobRev) {
+	w.KeyedWriter.UpdateInAt(batch, key, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w BlobWriter) DeleteIn(batch *runtime.Batch, key BlobKey, opts ...runtime.DeleteOption) {
 	w.KeyedWriter.DeleteIn(batch, key, opts...)
@@ -1181,7 +1239,7 @@ func NewBlobWriter(b runtime.Bucket, opts ...runtime.WriterOption) BlobWriter {
 	return BlobWriter{runtime.NewKeyedWriter(b, BlobDesc, opts...)}
 }
 
-// ParseBlob parses one entry of the bucket. It needs no fold.
+// ParseBlob parses one entry of the bucket. It needs no running node.
 func ParseBlob(r runtime.RawEntry) (BlobEvent, *runtime.Rejection) { return BlobDesc.Parse(r) }
 
 // WithBlobHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -1242,7 +1300,9 @@ func (t MixedTable) GetRow(ctx context.Context, key MixedKey) (MixedRow, bool, e
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(MixedDesc), and on a table from At.
 func (t MixedTable) Peek(key MixedKey) (*keysv1.Mixed, bool) { return t.Table.Peek(key) }
 
@@ -1319,6 +1379,16 @@ func (w MixedWriter) PutInAt(batch *runtime.Batch, key MixedKey, row *keysv1.Mix
 	w.KeyedWriter.PutInAt(batch, key, row)
 }
 
+// CreateInAt adds a CreateAt to an atomic batch. Commit fails if the row exists.
+func (w MixedWriter) CreateInAt(batch *runtime.Batch, key MixedKey, row *keysv1.Mixed) {
+	w.KeyedWriter.CreateInAt(batch, key, row)
+}
+
+// UpdateInAt adds an UpdateAt to an atomic batch. Commit fails unless the row is at rev.
+func (w MixedWriter) UpdateInAt(batch *runtime.Batch, key MixedKey, row *keysv1.Mixed, rev MixedRev) {
+	w.KeyedWriter.UpdateInAt(batch, key, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w MixedWriter) DeleteIn(batch *runtime.Batch, key MixedKey, opts ...runtime.DeleteOption) {
 	w.KeyedWriter.DeleteIn(batch, key, opts...)
@@ -1341,7 +1411,7 @@ func NewMixedWriter(b runtime.Bucket, opts ...runtime.WriterOption) MixedWriter 
 	return MixedWriter{runtime.NewKeyedWriter(b, MixedDesc, opts...)}
 }
 
-// ParseMixed parses one entry of the bucket. It needs no fold.
+// ParseMixed parses one entry of the bucket. It needs no running node.
 func ParseMixed(r runtime.RawEntry) (MixedEvent, *runtime.Rejection) { return MixedDesc.Parse(r) }
 
 // WithMixedHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.

@@ -31,7 +31,8 @@ type (
 		Three   ThreeReadWriter
 		Two     TwoReadWriter
 	}
-	// EditionReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// EditionReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [EditionTable] and [EditionWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, presencev1fold.Presence)
@@ -40,7 +41,8 @@ type (
 		EditionTable
 		EditionWriter
 	}
-	// OpaqueReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// OpaqueReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [OpaqueTable] and [OpaqueWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, presencev1fold.Presence)
@@ -49,7 +51,8 @@ type (
 		OpaqueTable
 		OpaqueWriter
 	}
-	// ThreeReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// ThreeReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [ThreeTable] and [ThreeWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, presencev1fold.Presence)
@@ -58,7 +61,8 @@ type (
 		ThreeTable
 		ThreeWriter
 	}
-	// TwoReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// TwoReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [TwoTable] and [TwoWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, presencev1fold.Presence)

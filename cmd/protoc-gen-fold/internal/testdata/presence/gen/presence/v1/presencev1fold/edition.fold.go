@@ -25,7 +25,7 @@ type (
 		*runtime.Table[EditionKey, *presencev1.Edition]
 	}
 	// EditionWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Edition has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Edition has its methods, and a write returns once reads on this node see it.
 	EditionWriter struct {
 		*runtime.Writer[EditionKey, *presencev1.Edition]
 	}
@@ -105,7 +105,9 @@ func (t EditionTable) GetRow(ctx context.Context, key EditionKey) (EditionRow, b
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(EditionDesc), and on a table from At.
 func (t EditionTable) Peek(key EditionKey) (*presencev1.Edition, bool) { return t.Table.Peek(key) }
 
@@ -182,6 +184,16 @@ func (w EditionWriter) PutIn(batch *runtime.Batch, row *presencev1.Edition) {
 	w.Writer.PutIn(batch, row)
 }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w EditionWriter) CreateIn(batch *runtime.Batch, row *presencev1.Edition) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w EditionWriter) UpdateIn(batch *runtime.Batch, row *presencev1.Edition, rev EditionRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w EditionWriter) DeleteIn(batch *runtime.Batch, key EditionKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -204,7 +216,7 @@ func NewEditionWriter(b runtime.Bucket, opts ...runtime.WriterOption) EditionWri
 	return EditionWriter{runtime.NewWriter(b, EditionDesc, opts...)}
 }
 
-// ParseEdition parses one entry of the bucket. It needs no fold.
+// ParseEdition parses one entry of the bucket. It needs no running node.
 func ParseEdition(r runtime.RawEntry) (EditionEvent, *runtime.Rejection) { return EditionDesc.Parse(r) }
 
 // WithEditionHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.

@@ -25,7 +25,7 @@ type (
 		*runtime.Table[OpaqueKey, *presencev1.Opaque]
 	}
 	// OpaqueWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Opaque has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Opaque has its methods, and a write returns once reads on this node see it.
 	OpaqueWriter struct {
 		*runtime.Writer[OpaqueKey, *presencev1.Opaque]
 	}
@@ -96,7 +96,9 @@ func (t OpaqueTable) GetRow(ctx context.Context, key OpaqueKey) (OpaqueRow, bool
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(OpaqueDesc), and on a table from At.
 func (t OpaqueTable) Peek(key OpaqueKey) (*presencev1.Opaque, bool) { return t.Table.Peek(key) }
 
@@ -171,6 +173,16 @@ func (w OpaqueWriter) Delete(ctx context.Context, key OpaqueKey, opts ...runtime
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w OpaqueWriter) PutIn(batch *runtime.Batch, row *presencev1.Opaque) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w OpaqueWriter) CreateIn(batch *runtime.Batch, row *presencev1.Opaque) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w OpaqueWriter) UpdateIn(batch *runtime.Batch, row *presencev1.Opaque, rev OpaqueRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w OpaqueWriter) DeleteIn(batch *runtime.Batch, key OpaqueKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -193,7 +205,7 @@ func NewOpaqueWriter(b runtime.Bucket, opts ...runtime.WriterOption) OpaqueWrite
 	return OpaqueWriter{runtime.NewWriter(b, OpaqueDesc, opts...)}
 }
 
-// ParseOpaque parses one entry of the bucket. It needs no fold.
+// ParseOpaque parses one entry of the bucket. It needs no running node.
 func ParseOpaque(r runtime.RawEntry) (OpaqueEvent, *runtime.Rejection) { return OpaqueDesc.Parse(r) }
 
 // WithOpaqueHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.

@@ -22,7 +22,7 @@ type (
 		*runtime.Table[ThreeKey, *presencev1.Three]
 	}
 	// ThreeWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Three has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Three has its methods, and a write returns once reads on this node see it.
 	ThreeWriter struct {
 		*runtime.Writer[ThreeKey, *presencev1.Three]
 	}
@@ -91,7 +91,9 @@ func (t ThreeTable) GetRow(ctx context.Context, key ThreeKey) (ThreeRow, bool, e
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(ThreeDesc), and on a table from At.
 func (t ThreeTable) Peek(key ThreeKey) (*presencev1.Three, bool) { return t.Table.Peek(key) }
 
@@ -166,6 +168,16 @@ func (w ThreeWriter) Delete(ctx context.Context, key ThreeKey, opts ...runtime.D
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w ThreeWriter) PutIn(batch *runtime.Batch, row *presencev1.Three) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w ThreeWriter) CreateIn(batch *runtime.Batch, row *presencev1.Three) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w ThreeWriter) UpdateIn(batch *runtime.Batch, row *presencev1.Three, rev ThreeRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w ThreeWriter) DeleteIn(batch *runtime.Batch, key ThreeKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -188,7 +200,7 @@ func NewThreeWriter(b runtime.Bucket, opts ...runtime.WriterOption) ThreeWriter 
 	return ThreeWriter{runtime.NewWriter(b, ThreeDesc, opts...)}
 }
 
-// ParseThree parses one entry of the bucket. It needs no fold.
+// ParseThree parses one entry of the bucket. It needs no running node.
 func ParseThree(r runtime.RawEntry) (ThreeEvent, *runtime.Rejection) { return ThreeDesc.Parse(r) }
 
 // WithThreeHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.

@@ -26,7 +26,7 @@ type (
 		*runtime.Table[TwoKey, *presencev1.Two]
 	}
 	// TwoWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Two has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Two has its methods, and a write returns once reads on this node see it.
 	TwoWriter struct {
 		*runtime.Writer[TwoKey, *presencev1.Two]
 	}
@@ -102,7 +102,9 @@ func (t TwoTable) GetRow(ctx context.Context, key TwoKey) (TwoRow, bool, error) 
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(TwoDesc), and on a table from At.
 func (t TwoTable) Peek(key TwoKey) (*presencev1.Two, bool) { return t.Table.Peek(key) }
 
@@ -177,6 +179,14 @@ func (w TwoWriter) Delete(ctx context.Context, key TwoKey, opts ...runtime.Delet
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w TwoWriter) PutIn(batch *runtime.Batch, row *presencev1.Two) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w TwoWriter) CreateIn(batch *runtime.Batch, row *presencev1.Two) { w.Writer.CreateIn(batch, row) }
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w TwoWriter) UpdateIn(batch *runtime.Batch, row *presencev1.Two, rev TwoRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w TwoWriter) DeleteIn(batch *runtime.Batch, key TwoKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -199,7 +209,7 @@ func NewTwoWriter(b runtime.Bucket, opts ...runtime.WriterOption) TwoWriter {
 	return TwoWriter{runtime.NewWriter(b, TwoDesc, opts...)}
 }
 
-// ParseTwo parses one entry of the bucket. It needs no fold.
+// ParseTwo parses one entry of the bucket. It needs no running node.
 func ParseTwo(r runtime.RawEntry) (TwoEvent, *runtime.Rejection) { return TwoDesc.Parse(r) }
 
 // WithTwoHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.

@@ -34,7 +34,8 @@ type (
 		Meta     MetaReadWriter
 		Leaf     LeafReadWriter
 	}
-	// SettingsReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// SettingsReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [SettingsTable] and [SettingsWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, shapesv1tables.Shapes)
@@ -43,7 +44,8 @@ type (
 		SettingsTable
 		SettingsWriter
 	}
-	// BlobReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// BlobReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [BlobTable] and [BlobWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, shapesv1tables.Shapes)
@@ -52,7 +54,8 @@ type (
 		BlobTable
 		BlobWriter
 	}
-	// TreeReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// TreeReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [TreeTable] and [TreeWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, shapesv1tables.Shapes)
@@ -61,7 +64,8 @@ type (
 		TreeTable
 		TreeWriter
 	}
-	// MetaReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// MetaReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [MetaTable] and [MetaWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, shapesv1tables.Shapes)
@@ -70,7 +74,8 @@ type (
 		MetaTable
 		MetaWriter
 	}
-	// LeafReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// LeafReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [LeafTable] and [LeafWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, shapesv1tables.Shapes)

@@ -22,7 +22,7 @@ type (
 		*runtime.Table[SettingsKey, *shapesv1.Settings]
 	}
 	// SettingsWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Settings has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Settings has its methods, and a write returns once reads on this node see it.
 	SettingsWriter struct {
 		*runtime.Writer[SettingsKey, *shapesv1.Settings]
 	}
@@ -59,7 +59,7 @@ type (
 		*runtime.Table[BlobKey, *shapesv1.Blob]
 	}
 	// BlobWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Blob has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Blob has its methods, and a write returns once reads on this node see it.
 	BlobWriter struct {
 		*runtime.Writer[BlobKey, *shapesv1.Blob]
 	}
@@ -96,7 +96,7 @@ type (
 		*runtime.Table[TreeKey, *shapesv1.Tree]
 	}
 	// TreeWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Tree has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Tree has its methods, and a write returns once reads on this node see it.
 	TreeWriter struct {
 		*runtime.Writer[TreeKey, *shapesv1.Tree]
 	}
@@ -133,7 +133,7 @@ type (
 		*runtime.Table[MetaKey, *shapesv1.Meta]
 	}
 	// MetaWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Meta has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Meta has its methods, and a write returns once reads on this node see it.
 	MetaWriter struct {
 		*runtime.Writer[MetaKey, *shapesv1.Meta]
 	}
@@ -174,7 +174,7 @@ type (
 		*runtime.Table[LeafKey, *shapesv1.Leaf]
 	}
 	// LeafWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Leaf has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Leaf has its methods, and a write returns once reads on this node see it.
 	LeafWriter struct {
 		*runtime.Writer[LeafKey, *shapesv1.Leaf]
 	}
@@ -251,7 +251,9 @@ func (t SettingsTable) GetRow(ctx context.Context, key SettingsKey) (SettingsRow
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(SettingsDesc), and on a table from At.
 func (t SettingsTable) Peek(key SettingsKey) (*shapesv1.Settings, bool) { return t.Table.Peek(key) }
 
@@ -328,6 +330,16 @@ func (w SettingsWriter) PutIn(batch *runtime.Batch, row *shapesv1.Settings) {
 	w.Writer.PutIn(batch, row)
 }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w SettingsWriter) CreateIn(batch *runtime.Batch, row *shapesv1.Settings) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w SettingsWriter) UpdateIn(batch *runtime.Batch, row *shapesv1.Settings, rev SettingsRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w SettingsWriter) DeleteIn(batch *runtime.Batch, key SettingsKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -350,7 +362,7 @@ func NewSettingsWriter(b runtime.Bucket, opts ...runtime.WriterOption) SettingsW
 	return SettingsWriter{runtime.NewWriter(b, SettingsDesc, opts...)}
 }
 
-// ParseSettings parses one entry of the bucket. It needs no fold.
+// ParseSettings parses one entry of the bucket. It needs no running node.
 func ParseSettings(r runtime.RawEntry) (SettingsEvent, *runtime.Rejection) {
 	return SettingsDesc.Parse(r)
 }
@@ -417,7 +429,9 @@ func (t BlobTable) GetRow(ctx context.Context, key BlobKey) (BlobRow, bool, erro
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(BlobDesc), and on a table from At.
 func (t BlobTable) Peek(key BlobKey) (*shapesv1.Blob, bool) { return t.Table.Peek(key) }
 
@@ -492,6 +506,14 @@ func (w BlobWriter) Delete(ctx context.Context, key BlobKey, opts ...runtime.Del
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w BlobWriter) PutIn(batch *runtime.Batch, row *shapesv1.Blob) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w BlobWriter) CreateIn(batch *runtime.Batch, row *shapesv1.Blob) { w.Writer.CreateIn(batch, row) }
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w BlobWriter) UpdateIn(batch *runtime.Batch, row *shapesv1.Blob, rev BlobRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w BlobWriter) DeleteIn(batch *runtime.Batch, key BlobKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -514,7 +536,7 @@ func NewBlobWriter(b runtime.Bucket, opts ...runtime.WriterOption) BlobWriter {
 	return BlobWriter{runtime.NewWriter(b, BlobDesc, opts...)}
 }
 
-// ParseBlob parses one entry of the bucket. It needs no fold.
+// ParseBlob parses one entry of the bucket. It needs no running node.
 func ParseBlob(r runtime.RawEntry) (BlobEvent, *runtime.Rejection) { return BlobDesc.Parse(r) }
 
 // WithBlobHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -576,7 +598,9 @@ func (t TreeTable) GetRow(ctx context.Context, key TreeKey) (TreeRow, bool, erro
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(TreeDesc), and on a table from At.
 func (t TreeTable) Peek(key TreeKey) (*shapesv1.Tree, bool) { return t.Table.Peek(key) }
 
@@ -651,6 +675,14 @@ func (w TreeWriter) Delete(ctx context.Context, key TreeKey, opts ...runtime.Del
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w TreeWriter) PutIn(batch *runtime.Batch, row *shapesv1.Tree) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w TreeWriter) CreateIn(batch *runtime.Batch, row *shapesv1.Tree) { w.Writer.CreateIn(batch, row) }
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w TreeWriter) UpdateIn(batch *runtime.Batch, row *shapesv1.Tree, rev TreeRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w TreeWriter) DeleteIn(batch *runtime.Batch, key TreeKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -673,7 +705,7 @@ func NewTreeWriter(b runtime.Bucket, opts ...runtime.WriterOption) TreeWriter {
 	return TreeWriter{runtime.NewWriter(b, TreeDesc, opts...)}
 }
 
-// ParseTree parses one entry of the bucket. It needs no fold.
+// ParseTree parses one entry of the bucket. It needs no running node.
 func ParseTree(r runtime.RawEntry) (TreeEvent, *runtime.Rejection) { return TreeDesc.Parse(r) }
 
 // WithTreeHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -737,7 +769,9 @@ func (t MetaTable) GetRow(ctx context.Context, key MetaKey) (MetaRow, bool, erro
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(MetaDesc), and on a table from At.
 func (t MetaTable) Peek(key MetaKey) (*shapesv1.Meta, bool) { return t.Table.Peek(key) }
 
@@ -812,6 +846,14 @@ func (w MetaWriter) Delete(ctx context.Context, key MetaKey, opts ...runtime.Del
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w MetaWriter) PutIn(batch *runtime.Batch, row *shapesv1.Meta) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w MetaWriter) CreateIn(batch *runtime.Batch, row *shapesv1.Meta) { w.Writer.CreateIn(batch, row) }
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w MetaWriter) UpdateIn(batch *runtime.Batch, row *shapesv1.Meta, rev MetaRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w MetaWriter) DeleteIn(batch *runtime.Batch, key MetaKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -834,7 +876,7 @@ func NewMetaWriter(b runtime.Bucket, opts ...runtime.WriterOption) MetaWriter {
 	return MetaWriter{runtime.NewWriter(b, MetaDesc, opts...)}
 }
 
-// ParseMeta parses one entry of the bucket. It needs no fold.
+// ParseMeta parses one entry of the bucket. It needs no running node.
 func ParseMeta(r runtime.RawEntry) (MetaEvent, *runtime.Rejection) { return MetaDesc.Parse(r) }
 
 // WithMetaHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -900,7 +942,9 @@ func (t LeafTable) GetRow(ctx context.Context, key LeafKey) (LeafRow, bool, erro
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(LeafDesc), and on a table from At.
 func (t LeafTable) Peek(key LeafKey) (*shapesv1.Leaf, bool) { return t.Table.Peek(key) }
 
@@ -975,6 +1019,14 @@ func (w LeafWriter) Delete(ctx context.Context, key LeafKey, opts ...runtime.Del
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w LeafWriter) PutIn(batch *runtime.Batch, row *shapesv1.Leaf) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w LeafWriter) CreateIn(batch *runtime.Batch, row *shapesv1.Leaf) { w.Writer.CreateIn(batch, row) }
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w LeafWriter) UpdateIn(batch *runtime.Batch, row *shapesv1.Leaf, rev LeafRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w LeafWriter) DeleteIn(batch *runtime.Batch, key LeafKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -997,7 +1049,7 @@ func NewLeafWriter(b runtime.Bucket, opts ...runtime.WriterOption) LeafWriter {
 	return LeafWriter{runtime.NewWriter(b, LeafDesc, opts...)}
 }
 
-// ParseLeaf parses one entry of the bucket. It needs no fold.
+// ParseLeaf parses one entry of the bucket. It needs no running node.
 func ParseLeaf(r runtime.RawEntry) (LeafEvent, *runtime.Rejection) { return LeafDesc.Parse(r) }
 
 // WithLeafHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.

@@ -22,7 +22,8 @@ type (
 	ShopTables struct {
 		Order OrderReadWriter
 	}
-	// OrderReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// OrderReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [OrderTable] and [OrderWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, viewsv1fold.Shop)

@@ -64,7 +64,7 @@ type (
 		*runtime.Table[OrderKey, *viewsv1.Order]
 	}
 	// OrderWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Order has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Order has its methods, and a write returns once reads on this node see it.
 	OrderWriter struct {
 		*runtime.Writer[OrderKey, *viewsv1.Order]
 	}
@@ -145,7 +145,9 @@ func (t DecideTable) GetRow(ctx context.Context, key DecideKey) (DecideRow, bool
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(DecideDesc), and on a table from At.
 func (t DecideTable) Peek(key DecideKey) (*viewsv1.Decide, bool) { return t.Table.Peek(key) }
 
@@ -188,7 +190,7 @@ func (t DecideTable) Reconcile(ctx context.Context, f func(ctx context.Context, 
 // At returns the table as of a snapshot. It is valid until the snapshot is closed.
 func (t DecideTable) At(s *runtime.Snapshot) DecideTable { return DecideTable{t.Table.At(s)} }
 
-// ParseDecide parses one entry of the bucket. It needs no fold.
+// ParseDecide parses one entry of the bucket. It needs no running node.
 func ParseDecide(r runtime.RawEntry) (DecideEvent, *runtime.Rejection) { return DecideDesc.Parse(r) }
 
 // WithDecideHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -244,7 +246,9 @@ func (t OrderTable) GetRow(ctx context.Context, key OrderKey) (OrderRow, bool, e
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(OrderDesc), and on a table from At.
 func (t OrderTable) Peek(key OrderKey) (*viewsv1.Order, bool) { return t.Table.Peek(key) }
 
@@ -319,6 +323,16 @@ func (w OrderWriter) Delete(ctx context.Context, key OrderKey, opts ...runtime.D
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w OrderWriter) PutIn(batch *runtime.Batch, row *viewsv1.Order) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w OrderWriter) CreateIn(batch *runtime.Batch, row *viewsv1.Order) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w OrderWriter) UpdateIn(batch *runtime.Batch, row *viewsv1.Order, rev OrderRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w OrderWriter) DeleteIn(batch *runtime.Batch, key OrderKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -341,7 +355,7 @@ func NewOrderWriter(b runtime.Bucket, opts ...runtime.WriterOption) OrderWriter 
 	return OrderWriter{runtime.NewWriter(b, OrderDesc, opts...)}
 }
 
-// ParseOrder parses one entry of the bucket. It needs no fold.
+// ParseOrder parses one entry of the bucket. It needs no running node.
 func ParseOrder(r runtime.RawEntry) (OrderEvent, *runtime.Rejection) { return OrderDesc.Parse(r) }
 
 // WithOrderHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.

@@ -31,7 +31,8 @@ type (
 		Wide   WideReadWriter
 		Choice ChoiceReadWriter
 	}
-	// TextReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// TextReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [TextTable] and [TextWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, typesv1fold.Types)
@@ -40,7 +41,8 @@ type (
 		TextTable
 		TextWriter
 	}
-	// NumberReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// NumberReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [NumberTable] and [NumberWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, typesv1fold.Types)
@@ -49,7 +51,8 @@ type (
 		NumberTable
 		NumberWriter
 	}
-	// WideReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// WideReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [WideTable] and [WideWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, typesv1fold.Types)
@@ -58,7 +61,8 @@ type (
 		WideTable
 		WideWriter
 	}
-	// ChoiceReadWriter reads this node's rows and writes to the bucket. A write returns once this node reads it.
+	// ChoiceReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
 	// It has the methods of [ChoiceTable] and [ChoiceWriter]. To get one:
 	//
 	//	db, err := fold.Open(ctx, nc, dir, typesv1fold.Types)

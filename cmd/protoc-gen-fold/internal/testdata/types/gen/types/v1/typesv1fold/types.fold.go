@@ -23,7 +23,7 @@ type (
 		*runtime.Table[TextKey, *typesv1.Text]
 	}
 	// TextWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Text has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Text has its methods, and a write returns once reads on this node see it.
 	TextWriter struct {
 		*runtime.Writer[TextKey, *typesv1.Text]
 	}
@@ -65,7 +65,7 @@ type (
 		*runtime.Table[NumberKey, *typesv1.Number]
 	}
 	// NumberWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Number has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Number has its methods, and a write returns once reads on this node see it.
 	NumberWriter struct {
 		*runtime.Writer[NumberKey, *typesv1.Number]
 	}
@@ -107,7 +107,7 @@ type (
 		*runtime.Table[WideKey, *typesv1.Wide]
 	}
 	// WideWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Wide has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Wide has its methods, and a write returns once reads on this node see it.
 	WideWriter struct {
 		*runtime.Writer[WideKey, *typesv1.Wide]
 	}
@@ -149,7 +149,7 @@ type (
 		*runtime.Table[ChoiceKey, *typesv1.Choice]
 	}
 	// ChoiceWriter writes rows to the bucket. It is safe for concurrent use.
-	// After fold.Open, Tables.Choice has its methods, and a write returns once this node reads it.
+	// After fold.Open, Tables.Choice has its methods, and a write returns once reads on this node see it.
 	ChoiceWriter struct {
 		*runtime.Writer[ChoiceKey, *typesv1.Choice]
 	}
@@ -247,7 +247,9 @@ func (t TextTable) GetRow(ctx context.Context, key TextKey) (TextRow, bool, erro
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(TextDesc), and on a table from At.
 func (t TextTable) Peek(key TextKey) (*typesv1.Text, bool) { return t.Table.Peek(key) }
 
@@ -322,6 +324,14 @@ func (w TextWriter) Delete(ctx context.Context, key TextKey, opts ...runtime.Del
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w TextWriter) PutIn(batch *runtime.Batch, row *typesv1.Text) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w TextWriter) CreateIn(batch *runtime.Batch, row *typesv1.Text) { w.Writer.CreateIn(batch, row) }
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w TextWriter) UpdateIn(batch *runtime.Batch, row *typesv1.Text, rev TextRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w TextWriter) DeleteIn(batch *runtime.Batch, key TextKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -344,7 +354,7 @@ func NewTextWriter(b runtime.Bucket, opts ...runtime.WriterOption) TextWriter {
 	return TextWriter{runtime.NewWriter(b, TextDesc, opts...)}
 }
 
-// ParseText parses one entry of the bucket. It needs no fold.
+// ParseText parses one entry of the bucket. It needs no running node.
 func ParseText(r runtime.RawEntry) (TextEvent, *runtime.Rejection) { return TextDesc.Parse(r) }
 
 // WithTextHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -457,7 +467,9 @@ func (t NumberTable) GetRow(ctx context.Context, key NumberKey) (NumberRow, bool
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(NumberDesc), and on a table from At.
 func (t NumberTable) Peek(key NumberKey) (*typesv1.Number, bool) { return t.Table.Peek(key) }
 
@@ -532,6 +544,16 @@ func (w NumberWriter) Delete(ctx context.Context, key NumberKey, opts ...runtime
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w NumberWriter) PutIn(batch *runtime.Batch, row *typesv1.Number) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w NumberWriter) CreateIn(batch *runtime.Batch, row *typesv1.Number) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w NumberWriter) UpdateIn(batch *runtime.Batch, row *typesv1.Number, rev NumberRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w NumberWriter) DeleteIn(batch *runtime.Batch, key NumberKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -554,7 +576,7 @@ func NewNumberWriter(b runtime.Bucket, opts ...runtime.WriterOption) NumberWrite
 	return NumberWriter{runtime.NewWriter(b, NumberDesc, opts...)}
 }
 
-// ParseNumber parses one entry of the bucket. It needs no fold.
+// ParseNumber parses one entry of the bucket. It needs no running node.
 func ParseNumber(r runtime.RawEntry) (NumberEvent, *runtime.Rejection) { return NumberDesc.Parse(r) }
 
 // WithNumberHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -626,7 +648,9 @@ func (t WideTable) GetRow(ctx context.Context, key WideKey) (WideRow, bool, erro
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(WideDesc), and on a table from At.
 func (t WideTable) Peek(key WideKey) (*typesv1.Wide, bool) { return t.Table.Peek(key) }
 
@@ -701,6 +725,14 @@ func (w WideWriter) Delete(ctx context.Context, key WideKey, opts ...runtime.Del
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w WideWriter) PutIn(batch *runtime.Batch, row *typesv1.Wide) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w WideWriter) CreateIn(batch *runtime.Batch, row *typesv1.Wide) { w.Writer.CreateIn(batch, row) }
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w WideWriter) UpdateIn(batch *runtime.Batch, row *typesv1.Wide, rev WideRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w WideWriter) DeleteIn(batch *runtime.Batch, key WideKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -723,7 +755,7 @@ func NewWideWriter(b runtime.Bucket, opts ...runtime.WriterOption) WideWriter {
 	return WideWriter{runtime.NewWriter(b, WideDesc, opts...)}
 }
 
-// ParseWide parses one entry of the bucket. It needs no fold.
+// ParseWide parses one entry of the bucket. It needs no running node.
 func ParseWide(r runtime.RawEntry) (WideEvent, *runtime.Rejection) { return WideDesc.Parse(r) }
 
 // WithWideHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
@@ -796,7 +828,9 @@ func (t ChoiceTable) GetRow(ctx context.Context, key ChoiceKey) (ChoiceRow, bool
 	return t.Table.GetRow(ctx, key)
 }
 
-// Peek returns the row at key from memory, without I/O or allocation. The message is shared, so don't change it.
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
 // Peek panics without the option fold.Resident(ChoiceDesc), and on a table from At.
 func (t ChoiceTable) Peek(key ChoiceKey) (*typesv1.Choice, bool) { return t.Table.Peek(key) }
 
@@ -871,6 +905,16 @@ func (w ChoiceWriter) Delete(ctx context.Context, key ChoiceKey, opts ...runtime
 // PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
 func (w ChoiceWriter) PutIn(batch *runtime.Batch, row *typesv1.Choice) { w.Writer.PutIn(batch, row) }
 
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w ChoiceWriter) CreateIn(batch *runtime.Batch, row *typesv1.Choice) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w ChoiceWriter) UpdateIn(batch *runtime.Batch, row *typesv1.Choice, rev ChoiceRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
 // DeleteIn adds a Delete to an atomic batch.
 func (w ChoiceWriter) DeleteIn(batch *runtime.Batch, key ChoiceKey, opts ...runtime.DeleteOption) {
 	w.Writer.DeleteIn(batch, key, opts...)
@@ -893,7 +937,7 @@ func NewChoiceWriter(b runtime.Bucket, opts ...runtime.WriterOption) ChoiceWrite
 	return ChoiceWriter{runtime.NewWriter(b, ChoiceDesc, opts...)}
 }
 
-// ParseChoice parses one entry of the bucket. It needs no fold.
+// ParseChoice parses one entry of the bucket. It needs no running node.
 func ParseChoice(r runtime.RawEntry) (ChoiceEvent, *runtime.Rejection) { return ChoiceDesc.Parse(r) }
 
 // WithChoiceHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.

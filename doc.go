@@ -1,7 +1,8 @@
 // Package fold keeps a typed, durable, local copy of a NATS JetStream key-value bucket.
 //
-// Reads are local, and work while NATS is down. A write goes to the bucket, and returns once this node reads it. The node
-// follows the bucket in the background, retries what fails, and after a restart fetches only what has changed.
+// A node is a process that keeps such a copy. Reads are local, and work while NATS is down. A write goes to the bucket,
+// and returns once reads on this node see it. The node follows the bucket in the background, retries what fails, and
+// after a restart fetches only what has changed.
 //
 // # Open a bucket
 //

@@ -117,7 +117,7 @@ func TestLogAtTheDefaultLevel(t *testing.T) {
 	db = open()
 	log.expect(t, "a repair",
 		`level=WARN msg="fold: the bucket has removed messages that this node had not read" deleted_rows=1`,
-		`level=INFO msg="fold: repair done" why="the bucket had dropped updates that this fold had not read" `+
+		`level=INFO msg="fold: repair done" why="the bucket had dropped updates that this node had not read" `+
 			`how="the repair reads the bucket's current values again" deleted_rows=1`,
 		`level=INFO msg="fold: watch opened; loading from the start" last_revision=3`,
 		`level=INFO msg="fold: caught up" revision=3`)

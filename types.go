@@ -43,7 +43,7 @@ type (
 	// A *Rejection is an error. Fields that don't apply are empty.
 	Rejection = runtime.Rejection
 
-	// WrittenError reports a write that is in the bucket, but that this node does not read.
+	// WrittenError reports a write that is in the bucket, but that reads on this node don't see.
 	//
 	//	Revision Seq   // that of the write
 	//	Err      error // the *Rejection of the value, or why the wait ended

@@ -51,7 +51,7 @@ func (b *Builder) startRecovering(ctx context.Context) (*Fold, error) {
 		if !f.follower.Status().Hydrated {
 			record.Failed()
 		}
-		return nil, errors.Join(fmt.Errorf("start fold of bucket %q: %w", b.name, err), f.Close())
+		return nil, errors.Join(fmt.Errorf("start the node of bucket %q: %w", b.name, err), f.Close())
 	}
 	b.recovery = recovery{}
 	record.Started()

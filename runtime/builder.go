@@ -92,7 +92,7 @@ func (b *Builder) register(d *desc, opts []TableOption) (*view, error) {
 		return nil, err
 	}
 	if b.started {
-		return nil, fmt.Errorf("register table %s: the fold has been started", c.Name)
+		return nil, fmt.Errorf("register table %s: the node has been started", c.Name)
 	}
 	if err := b.checkTable(c.Schema); err != nil {
 		return nil, fmt.Errorf("register table %s: %w", c.Name, err)
@@ -136,7 +136,7 @@ func (b *Builder) checkTable(t *schema.Table) error {
 		return &BucketError{What: "table " + t.GoName, Has: t.Bucket, Want: b.logical, hint: hintTableOfFold}
 	}
 	if !b.wholeSchema && !scopeIntersects(b.o.Scope, t) {
-		return fmt.Errorf("its keys %q are all outside of the fold's scope %v", t.Key(), b.o.Scope)
+		return fmt.Errorf("its keys %q are all outside of the node's scope %v", t.Key(), b.o.Scope)
 	}
 	for _, other := range b.tables {
 		have := other.Schema
@@ -194,7 +194,7 @@ func (b *Builder) start(ctx context.Context) (_ *Fold, err error) {
 		err = f.findOwned()
 	}
 	if err != nil {
-		return nil, fmt.Errorf("start fold of bucket %q: %w", b.name, err)
+		return nil, fmt.Errorf("start the node of bucket %q: %w", b.name, err)
 	}
 	cfg := f.followerConfig(b.bucket, b.bucket)
 	cfg.Adopted = b.adopted
@@ -203,12 +203,12 @@ func (b *Builder) start(ctx context.Context) (_ *Fold, err error) {
 	f.describeTrimmed(&cfg)
 	f.sink.describeRetries(&cfg)
 	if err := f.describeErasures(ctx, &cfg); err != nil {
-		return nil, fmt.Errorf("start fold of bucket %q: record the tables with secrets: %w", b.name, err)
+		return nil, fmt.Errorf("start the node of bucket %q: record the tables with secrets: %w", b.name, err)
 	}
 	f.describeSafety(&cfg)
 	f.reportLogChanges(&cfg.Events)
 	if err := b.openJournal(f, &cfg); err != nil {
-		return nil, fmt.Errorf("start fold of bucket %q: open the journal: %w", b.name, err)
+		return nil, fmt.Errorf("start the node of bucket %q: open the journal: %w", b.name, err)
 	}
 	f.warnOfUnmatchedScope()
 	f.begin(cfg)

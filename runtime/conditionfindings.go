@@ -66,7 +66,8 @@ func findStalled(s *inspection) {
 		since = s.LastApply
 	}
 	if s.WatchUp && !s.BehindSince.IsZero() && s.now.Sub(since) > leastStall {
-		s.add(s.Hint, "the fold has applied no update for %v (%s)", s.now.Sub(since).Round(time.Second), s.progress()).PatienceFrom = since
+		s.add(s.Hint, "the node has applied no update for %v (%s)",
+			s.now.Sub(since).Round(time.Second), s.progress()).PatienceFrom = since
 	}
 }
 
@@ -266,7 +267,7 @@ func findUncounted(s *inspection) {
 	case s.Fleet != nil && s.Fleet.Error != "":
 		s.add(s.Fleet.Hint, "the roster has no recent heartbeat of this node: %s", s.Fleet.Error)
 	case s.Unconfirmed > 0:
-		s.add("publish an artifact from another node; if all nodes have this doubt, see `fold confirm --help`",
+		s.add("publish an artifact from another node; if all nodes may have missed writes, see `fold confirm --help`",
 			"the node has joined its fleet with %d unconfirmed rows, which may have been deleted", s.Unconfirmed)
 	default:
 		s.add("", "the node needs a recent heartbeat, and what the bucket held when it joined its fleet: %s", s.progress())
@@ -348,7 +349,7 @@ func findUnconfirmed(s *inspection) {
 			hint = "publish an artifact from a node without this problem; " + hintConfirm(dir) +
 				"; to see the rows: fold rows --unconfirmed " + dir
 		}
-		s.add(hint, "rows that may have been deleted or changed while the fold missed updates: %d", s.Unconfirmed)
+		s.add(hint, "rows that may have been deleted or changed while the node missed updates: %d", s.Unconfirmed)
 	}
 }
 
@@ -362,7 +363,8 @@ func findAuditPending(s *inspection) {
 		s.add(hintValueSize(s.Owed)+hintEvicted+hintConfirm(shell.Path(s.Store.Path)), "%s", condition.Audit(s.Owed))
 	case s.Owed != "":
 		s.add("an audit against the bucket normally clears this within about ten minutes; "+
-			"if the bucket was purged by mistake, export this fold now: the audit may remove the purged rows", "%s", condition.Audit(s.Owed))
+			"if the bucket was purged by mistake, export this node's store now: the audit may remove the purged rows",
+			"%s", condition.Audit(s.Owed))
 	}
 }
 

@@ -248,7 +248,7 @@ func (e *IndexError) Is(target error) bool { return target == store.ErrCorrupt }
 // Hint returns advice for the operator.
 func (e *IndexError) Hint() string {
 	if e.Problem == IndexUnbuilt {
-		return "start a fold with the table registered to build the index"
+		return "start a node with the table registered to build the index"
 	}
 	return "start with an empty store, or restore an artifact; keep this store for diagnosis"
 }

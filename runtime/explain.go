@@ -264,7 +264,8 @@ func (dryFolder) Fold(ctx context.Context, _ []repair.Change) error { return ctx
 type behindError struct{ cursor, last uint64 }
 
 func (e *behindError) Error() string {
-	return fmt.Sprintf("the fold is stopped at revision %d and the bucket is at revision %d, so only a running fold can be audited", e.cursor, e.last)
+	return fmt.Sprintf("the node is stopped at revision %d and the bucket is at revision %d, "+
+		"so only a running node can be audited", e.cursor, e.last)
 }
 
 func (x *explainer) audit(ctx context.Context, pending kv.PendingAudit) error {

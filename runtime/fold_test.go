@@ -266,7 +266,7 @@ func TestRegisterRefuses(t *testing.T) {
 	if _, err := ft.RegisterForeign(b); !errors.Is(err, runtime.ErrWrongBucket) || !strings.Contains(err.Error(), `"elsewhere"`) {
 		t.Errorf("table of another bucket: %v", err)
 	}
-	if _, err := ft.RegisterRoute(b); err == nil || !strings.Contains(err.Error(), "outside of the fold's scope") {
+	if _, err := ft.RegisterRoute(b); err == nil || !strings.Contains(err.Error(), "outside of the node's scope") {
 		t.Errorf("table outside of the scope: %v", err)
 	}
 	if _, err := ft.RegisterSettings(b, ft.WithDocHooks(ft.DocHookFuncs{})); err == nil || !strings.Contains(err.Error(), "hooks belong to another table") {

@@ -250,7 +250,7 @@ func (v *view) match(ctx context.Context, name string, key IndexKey, m MatchKey,
 		q.err = fmt.Errorf("read index %s of table %s: a match cannot be reversed", name, v.t.Name)
 	}
 	if q.page != nil {
-		q.err = fmt.Errorf("read index %s of table %s: a match has no pages; use Limit alone", name, v.t.Name)
+		q.err = fmt.Errorf("read index %s of table %s: a match can't be paged; pass Limit without Page", name, v.t.Name)
 	}
 	return q
 }

@@ -265,8 +265,8 @@ func (e *unconfirmedRowError) Hint() string {
 		dir = shell.Words(abs)
 	}
 	return "the row is unconfirmed until this node gets a peer's artifact; retry later or on another node, " +
-		"or replace the row with Put, or with Delete without At; if every node has this doubt, " +
-		"`fold confirm " + dir + " --yes` ends it, by declaring that store's rows correct"
+		"or replace the row with Put, or with Delete without At; if all nodes may have missed writes, " +
+		"`fold confirm " + dir + " --yes` declares that store's rows correct"
 }
 
 const hintDropRows = "if rows should end when they expire, set on_age_out: ON_AGE_OUT_DROP on the table"

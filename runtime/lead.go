@@ -131,7 +131,7 @@ func (c *candidate) applied(ctx context.Context, revision uint64) error {
 	if bar := c.f.Barred(condition.Lead); bar != nil {
 		return bar
 	}
-	return fmt.Errorf("the fold has not applied revision %d (%s)", revision, c.f.fitness().progress())
+	return fmt.Errorf("the node has not applied revision %d (%s)", revision, c.f.fitness().progress())
 }
 
 // winAndCatchUp returns a term in which the fold has applied all that was written before.

@@ -435,7 +435,7 @@ type ReplayReport struct {
 // error means that the check did not finish.
 func (f *Fold) Replay(ctx context.Context) (*ReplayReport, error) {
 	if f.rebuilder == nil {
-		return nil, fmt.Errorf("replay: this fold follows bucket %q, and only a projection can be replayed", f.bucket)
+		return nil, fmt.Errorf("replay: this node follows bucket %q, and only a projection can be replayed", f.bucket)
 	}
 	snap, err := f.snapshot()
 	if err != nil {

@@ -39,7 +39,7 @@ func (v *view) peekMisuse() string {
 	if v.t.residents == nil {
 		return "fold: Peek of table " + v.t.Name + ", which is not resident: register it with fold.Resident(), or use Get"
 	}
-	return "fold: Peek of table " + v.t.Name + " before its fold was started"
+	return "fold: Peek of table " + v.t.Name + " before its node was started"
 }
 
 // reader holds the current row of a read, and its working memory. Each table has a pool of them.

@@ -129,7 +129,7 @@ func (v *view) withHistory(ctx context.Context, p rawPrefix, since protocol.Poin
 		return err
 	}
 	if t.journal == nil {
-		return fmt.Errorf("%w: the fold keeps none, or the table has no_journal or an owner", ErrNotCovered)
+		return fmt.Errorf("%w: the node keeps none, or the table has no_journal or an owner", ErrNotCovered)
 	}
 	snap, ok := v.snap.(store.Snapshot)
 	if !ok {

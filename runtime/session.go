@@ -228,7 +228,7 @@ func (f *Fold) coordinator(op string) (owners.Bucket, error) {
 	b, ok := f.source.(owners.Bucket)
 	if !ok {
 		return nil, &UnsupportedError{
-			Op: op, Setting: "kv.Coordinator", Detail: "the fold does not follow a bucket that can have heartbeats",
+			Op: op, Setting: "kv.Coordinator", Detail: "the node does not follow a bucket that can have heartbeats",
 			Advice: "to elect the writer of a stream, call Campaign of package client",
 		}
 	}
@@ -348,7 +348,7 @@ func (s *Session) check(w *writer, c *codec) error {
 	case w.bucket.Name() != s.f.bucket:
 		return fmt.Errorf("write %s to bucket %q: the session is one of bucket %q", c.Name, w.bucket.Name(), s.f.bucket)
 	case !slices.ContainsFunc(s.f.sink.tables, func(t *table) bool { return t.Schema.Message == c.Schema.Message }):
-		return fmt.Errorf("write %s: the session's fold does not have this table", c.Name)
+		return fmt.Errorf("write %s: the session's node does not have this table", c.Name)
 	}
 	return nil
 }
@@ -365,7 +365,8 @@ func (w *writer) owned(c *codec, m, given proto.Message) (proto.Message, error) 
 	}
 	if w.o.ttl > 0 && c.Schema.OnAgeOut != foldv1.OnAgeOut_ON_AGE_OUT_DROP {
 		return nil, fmt.Errorf("write %s: %w", c.Name, &UnsupportedError{
-			Op: "session", Setting: "on_age_out", Detail: "folds would keep the expired row, and the session's end could not delete it",
+			Op: "session", Setting: "on_age_out",
+			Detail: "nodes would keep the expired row, and the session's end could not delete it",
 			Advice: "write it without a TTL, or add on_age_out: ON_AGE_OUT_DROP to the table's option",
 		})
 	}

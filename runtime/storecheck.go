@@ -26,7 +26,7 @@ import (
 type ScopeError struct{ Path, Stored, Want string }
 
 func (e *ScopeError) Error() string {
-	return fmt.Sprintf("store %s was folded under scope %q, this fold has scope %q", e.Path, e.Stored, e.Want)
+	return fmt.Sprintf("store %s was filled under scope %q, but this node has scope %q", e.Path, e.Stored, e.Want)
 }
 
 // Hint returns advice for the operator.
@@ -102,7 +102,7 @@ func (k *tableSink) fits(artifact store.Snapshot) (repair.Fit, error) {
 	conflicts, dropped, err := migrate.Compare(context.Background(), artifact, migrationTables(k.tables))
 	fit := repair.Fit{Refused: schemaErrors(conflicts)}
 	if fit.Refused == nil && dropped != "" {
-		fit.Refused = fmt.Errorf("its table %s drops the rows that age out, which this fold keeps", dropped)
+		fit.Refused = fmt.Errorf("its table %s has ON_AGE_OUT_DROP, but this node keeps evicted rows", dropped)
 	}
 	if err == nil && fit.Refused == nil && capability.Of(k.store).Adopt != nil {
 		fit.Adoptable, err = k.mayAdopt(artifact)

@@ -58,9 +58,11 @@ func (t *Table[K, V]) Has(ctx context.Context, k K) (bool, error) {
 	return r.getInto(ctx, nil)
 }
 
-// Peek returns the row at k from memory, without I/O or allocation. The message is shared and must not be changed. Peek
-// panics before Start, on a table returned by At, and on one registered without Resident, where false could be a wrong
-// answer.
+// Peek returns the row at k from memory, without I/O. The message is shared and must not be changed. Peek panics before
+// Start, on a table returned by At, and on one registered without Resident, where false could be a wrong answer.
+//
+// Peek does not allocate, unless it must convert a host or a path in k to its canonical spelling, as for a host in
+// upper case or with a final dot.
 //
 //go:noinline
 func (t *Table[K, V]) Peek(k K) (V, bool) {

@@ -161,7 +161,7 @@ func (f *Fold) WaitHydrated(ctx context.Context) (err error) {
 		err = f.follower.WaitHydrated(ctx)
 	}
 	if err != nil {
-		return fmt.Errorf("wait hydrated: %w", f.waitError(err))
+		return fmt.Errorf("wait for the node to catch up: %w", f.waitError(err))
 	}
 	return nil
 }

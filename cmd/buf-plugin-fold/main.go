@@ -39,7 +39,8 @@ func main() { check.Main(spec()) }
 func spec() *check.Spec {
 	s := &check.Spec{
 		Categories: []*check.CategorySpec{{
-			ID: categoryID, Purpose: "Checks that stores of folds stay usable, and keys readable, under a changed schema.",
+			ID:      categoryID,
+			Purpose: "Checks that the nodes' stores stay usable, and keys readable, under a changed schema.",
 		}},
 		Rules: []*check.RuleSpec{{
 			ID: "FOLD_SCHEMA", Default: true, Type: check.RuleTypeLint,

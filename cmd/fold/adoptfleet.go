@@ -163,15 +163,16 @@ func awaitNode(ctx context.Context, path string, prog *progress) error {
 		s, err := liveStatus(ctx, path)
 		switch {
 		case err != nil:
-			return fmt.Errorf("the permit is written; wait for the fold: %w", err)
+			return fmt.Errorf("the permit is written; wait for the node: %w", err)
 		case s.State == runtime.StateLive && !s.CatchingUp && s.Applied >= s.Head:
 			return nil
 		case s.State == runtime.StateStopped && time.Since(began) > fleetWait:
-			return &cli.Error{Code: cli.ExitFailed, Err: fmt.Errorf("the permit is written, and the fold is still stopped after %v", fleetWait),
+			return &cli.Error{Code: cli.ExitFailed,
+				Err: fmt.Errorf("the permit is written, and the node is still stopped after %v", fleetWait),
 				Advice: "fold status shows why; run the command without --fleet " +
 					"for a program that does not use fold.Open, or is of an older release"}
 		}
-		prog.step(fmt.Sprintf("the fold is %s at revision %d of %d", s.State, s.Applied, s.Head))
+		prog.step(fmt.Sprintf("the node is %s at revision %d of %d", s.State, s.Applied, s.Head))
 		if err := backoff.Sleep(ctx, pollInterval); err != nil {
 			return err
 		}

@@ -19,7 +19,7 @@ func TestAdoptLogWarnsIfMostRowsWouldGo(t *testing.T) {
 	for _, form := range forms {
 		holdsAll(t, w.expect(t, 0, append(form, "--dry-run")...), warning, "lacks 3 of 4\n")
 		holdsAll(t, w.expect(t, 2, form...), warning, "lacks 3 of 4\n") // it stops at the question
-		holdsAll(t, w.expect(t, 0, append(form, "--yes")...), warning, "going on because of --yes", "will adopt")
+		holdsAll(t, w.expect(t, 0, append(form, "--yes")...), warning, "going on because of --yes", "will switch")
 	}
 
 	w.put(t, "b")

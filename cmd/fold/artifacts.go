@@ -48,9 +48,11 @@ type generation struct {
 
 func (p *program) artifactsVerb() *cobra.Command {
 	f := &artifactsFlags{}
-	c := p.verb("artifacts URL --key KEY", "List the generations of a fold's artifacts in an object store",
-		`List the artifacts of one fold, newest first. With --server or --bucket, also check whether a fold can resume
-from each without a gap, and exit with 1 if no artifact allows that.`, 1, &f.json, func(ctx context.Context, args []string) error {
+	c := p.verb("artifacts URL --key KEY", "List the artifacts in an object store",
+		`List the artifacts that were published under one --key, newest first. Each of them is called a generation.
+With --server or --bucket, also check whether the bucket still has every update after each artifact, so that a node
+can resume from it. The exit code is then 1 if a node can resume from none.`,
+		1, &f.json, func(ctx context.Context, args []string) error {
 			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error { return p.artifacts(ctx, f, args[0], prog) })
 		})
 	addKey(c, &f.key)
@@ -147,7 +149,7 @@ func (p *program) printListing(json bool, l *listing) {
 		return
 	}
 	if l.Log != nil {
-		fmt.Fprintf(p.Result, "The log of bucket %q holds revisions %d to %d.\n\n", l.Log.Bucket, l.Log.First, l.Log.Last)
+		fmt.Fprintf(p.Result, "Bucket %q holds revisions %d to %d.\n\n", l.Log.Bucket, l.Log.First, l.Log.Last)
 	}
 	t := cli.Table{Width: p.Width, Keys: 1, Favored: []string{"STATE"}}
 	t.Add("GENERATION", "CURSOR", "AGE", "BYTES", "BACKEND", "BUCKET", "LOG", "STATE")

@@ -111,6 +111,7 @@ func (p *program) createBucketVerb() *cobra.Command {
 	f := &setupFlags{}
 	c := p.setupVerb(f, "create NAME", "Create a bucket and its side buckets",
 		`Create a bucket, and the side buckets of the features in --with, after checking that the account has room for them.
+A side bucket is an extra bucket for fold's own metadata.
 Without flags the bucket has one replica in files, one value for each key, no limits, and batches if the server has them.
 A mirror takes its limits and TTLs from its origin, and the command waits until it has caught up.
 
@@ -138,7 +139,7 @@ func (p *program) checkBucketVerb() *cobra.Command {
 	f := &setupFlags{}
 	c := p.setupVerb(f, "check NAME", "Show what is wrong with a bucket, and fix it or change its settings",
 		`Check the server's version, the bucket's settings, its side buckets, the room in the account, and a mirror against its
-origin. It notes when delete markers take much of the bucket.
+origin. It notes if delete markers take up much of the bucket's space.
 It exits with 1 for a problem, and otherwise with 3 if something could not be checked.
 
 A setting that you give as a flag is checked too, so --fix --replicas 3 gives the bucket and its side buckets three replicas.

@@ -32,15 +32,16 @@ func (p *program) compactBucketVerb() *cobra.Command {
 		`Remove the delete markers that deleted keys have left in a bucket, after asking. It keeps every row, also one
 that is written meanwhile, and works on a full or a fenced bucket. You can interrupt it and run it again.
 
-A node that was away for longer than --older-than finds the deletes with an audit.
-The markers of purges stay unless you give --include-purges, so that a revoked key stays revoked.
+A node that was away for longer than --older-than finds the deletes with an audit, which compares its rows with
+the bucket's keys.
+The delete markers of purges stay unless you give --include-purges, so that a revoked key stays revoked.
 The command refuses a bucket with one replica and file storage, where a crash would bring deleted rows back.
 
 It also refuses a bucket that denies purges, has sources or is a mirror with a filter, and a mirror whose origin it
 would refuse. The exit code is then 1.
 
 --older-than goes by the server's clock, and must be at least 4s. The command leaves fold's own keys, and the
-markers of expired values, which have a TTL. For a mirror, it removes each marker from the origin too.`,
+expiry markers, which have a TTL. For a mirror, it removes each delete marker from the origin too.`,
 		1, &f.json, func(ctx context.Context, args []string) error {
 			f.bucket = args[0]
 			if err := f.validate(); err != nil {
@@ -52,10 +53,11 @@ markers of expired values, which have a TTL. For a mirror, it removes each marke
 		})
 	c.Args = cli.Args(1, 1, "fold bucket compact NAME")
 
-	c.Flags().DurationVar(&f.olderThan, "older-than", setup.DefaultMarkerAge, "remove only markers at least this old")
-	c.Flags().BoolVar(&f.includePurges, "include-purges", false, "also remove the markers of purges")
+	c.Flags().DurationVar(&f.olderThan, "older-than", setup.DefaultMarkerAge,
+		"remove only delete markers at least this old")
+	c.Flags().BoolVar(&f.includePurges, "include-purges", false, "also remove the delete markers of purges")
 	c.Flags().BoolVarP(&f.yes, "yes", "y", false, "do not ask for confirmation")
-	c.Flags().BoolVar(&f.dryRun, "dry-run", false, "count the markers, and change nothing")
+	c.Flags().BoolVar(&f.dryRun, "dry-run", false, "count the delete markers, and change nothing")
 	f.serverFlags.add(c)
 	f.commonFlags.add(c, time.Hour)
 	return c
@@ -67,7 +69,7 @@ func (f *compactFlags) validate() error {
 	}
 	if f.olderThan < setup.LeastMarkerAge {
 		return cli.Usage("give an age that outlasts an outage, such as --older-than 24h",
-			"--older-than must be at least %v, so that running nodes get each marker; got %v",
+			"--older-than must be at least %v, so that running nodes get each delete marker; got %v",
 			setup.LeastMarkerAge, f.olderThan)
 	}
 	return nil

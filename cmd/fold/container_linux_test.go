@@ -81,7 +81,7 @@ func TestVerbsReachAStoreInAnotherContainer(t *testing.T) {
 			read()
 			w.replace(t)
 			holdsAll(t, w.inChild(t, "restore-bucket", path, "--keep-later", "-y"), "Wrote 3 changes")
-			holdsAll(t, w.inChild(t, "adopt-log", path, "-y"), "will adopt")
+			holdsAll(t, w.inChild(t, "adopt-log", path, "-y"), "will switch")
 		})
 	}
 }

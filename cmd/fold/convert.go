@@ -79,7 +79,8 @@ func (p *program) convert(ctx context.Context, f *convertFlags, path string, pro
 			counted(done.Empty, "row has", "rows have"))
 	}
 	if done.Audit != nil {
-		fmt.Fprintf(p.Stderr, "note: an audit is pending (%s), so the file may hold deleted keys; run the fold until it is done and convert again\n", done.Audit.Why)
+		fmt.Fprintf(p.Stderr, "note: an audit is pending (%s), so the file may hold deleted keys; "+
+			"run the node until it is done and convert again\n", done.Audit.Why)
 	}
 	return nil
 }

@@ -54,9 +54,9 @@ type rowExample struct {
 
 func (p *program) diffVerb() *cobra.Command {
 	f := &diffFlags{}
-	c := p.verb("diff A B", "Compare two folds, or a fold and an artifact",
-		`Open two stores or artifacts read-only and compare their rows: each key with its latest value and revision,
-as the digest covers them. Exit with 1 if they differ.
+	c := p.verb("diff A B", "Compare the rows of two stores or artifacts",
+		`Open two stores or artifacts read-only and compare their rows: each key with its latest value and revision.
+Exit with 1 if they differ.
 
 A value that is written again gets a new revision. So add --values to compare a store from before fold restore-bucket,
 such as a safety copy, with one from after it.`, 2, &f.json, func(ctx context.Context, args []string) error {

@@ -47,8 +47,9 @@ type published struct {
 
 func (p *program) exportVerb() *cobra.Command {
 	f := &exportFlags{}
-	c := p.verb("export DIR", "Export a fold as an artifact, and publish it",
-		`Export a running or stopped fold at its cursor to a folder, an object store, or both.
+	c := p.verb("export DIR", "Export a node's store as an artifact, and publish it",
+		`Copy the store of a running or stopped node to a folder, an object store, or both.
+The copy is called an artifact.
 
 Exit with 4 if the object store has a newer artifact, which remains the newest.
 

@@ -66,7 +66,7 @@ func TestAdoptLogForAFleet(t *testing.T) {
 	if _, err := w.js.KeyValue(testkit.Context(t), "test-permit"); !errors.Is(err, jetstream.ErrBucketNotFound) {
 		t.Fatalf("the permit's bucket, before any yes: %v", err)
 	}
-	holdsAll(t, w.expect(t, 0, "adopt-log", "--fleet", dir, "-y"), "has adopted", "removing 2 of its 3")
+	holdsAll(t, w.expect(t, 0, "adopt-log", "--fleet", dir, "-y"), "has switched", "removing 2 of its 3")
 
 	w.put(t, "d")
 	late := w.node(t, downDir)
@@ -94,7 +94,7 @@ func TestFleetPermitCoversOneRestoreOfABackup(t *testing.T) {
 	f := w.node(t, dir)
 	restart(restore)
 	testkit.Eventually(t, "the node finds the log rewound", func() bool { return errors.Is(f.Err(), runtime.ErrLogRewound) })
-	holdsAll(t, w.expect(t, 0, "adopt-log", "--fleet", dir, "-y"), "has adopted", "removing 2 of its 3")
+	holdsAll(t, w.expect(t, 0, "adopt-log", "--fleet", dir, "-y"), "has switched", "removing 2 of its 3")
 
 	// The log is again the one that the permit names, but the node has a write that the operator never saw.
 	w.put(t, "d")

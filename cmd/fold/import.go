@@ -34,12 +34,12 @@ type imported struct {
 
 func (p *program) importVerb() *cobra.Command {
 	f := &importFlags{}
-	c := p.verb("import DIR|URL --to DIR", "Create a fold's store from an artifact",
-		`Verify an artifact and copy its store for a new fold. From an object store, import the newest valid generation;
-with --server or --bucket, the newest from which a fold can resume without a gap. A failure leaves nothing at
-the destination.
+	c := p.verb("import DIR|URL --to DIR", "Create a node's store from an artifact",
+		`Verify an artifact, and create the store of a new node from it. A failure leaves nothing at the destination.
+From an object store, the command imports the newest valid generation. With --server or --bucket, it imports the newest
+one after which the bucket still has every update, so that a node can resume from it.
 
---generation skips the check that a fold can resume from the artifact.`,
+--generation skips the check that a node can resume from the artifact.`,
 		1, &f.json, func(ctx context.Context, args []string) error {
 			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error { return p.importFrom(ctx, f, args[0], prog) })
 		})
@@ -73,7 +73,8 @@ func (p *program) importFrom(ctx context.Context, f *importFlags, from string, p
 	}
 	fmt.Fprintf(p.Result, "The artifact %s of %s, at cursor %s, is now the store in %s.\n", done.Artifact.Name, bucketText(done.Artifact.Bucket), done.Artifact.Cursor, f.to)
 	if a := done.Artifact; a.Schema < 3 {
-		fmt.Fprintf(p.Result, "This store records no bucket or scope. Start its fold with those of the exporter (scope: %s).\n", orNone(a.Scope))
+		fmt.Fprintf(p.Result, "This store records no bucket or scope. Start its node with those of the exporter "+
+			"(scope: %s).\n", orNone(a.Scope))
 	}
 	for _, r := range done.Refused {
 		fmt.Fprintf(p.Result, "not taken: %s\n", cli.Cell(r))
@@ -166,5 +167,6 @@ func takeNewest(ctx context.Context, t *transport.Transport, all []transport.Gen
 	if len(refused) > 0 {
 		text = fmt.Sprintf("no artifact under %q is valid: %s", f.key, strings.Join(refused, "; "))
 	}
-	return m, refused, &cli.Error{Code: cli.ExitFailed, Err: errors.New(text), Advice: "with the same URL and key, fold artifacts lists the generations; a running fold can export a new one"}
+	return m, refused, &cli.Error{Code: cli.ExitFailed, Err: errors.New(text),
+		Advice: "with the same URL and key, fold artifacts lists the generations; a running node can export a new one"}
 }

@@ -43,7 +43,8 @@ func (f indexFacts) print(w io.Writer) {
 	}
 	fmt.Fprintln(w, ".")
 	if f.Unmarked > 0 {
-		fmt.Fprintf(w, "%s of an index that is not complete; the next start of a fold removes such entries.\n", counted(f.Unmarked, "entry", "entries"))
+		fmt.Fprintf(w, "%s of an index that is not complete; the node removes such entries at its next start.\n",
+			counted(f.Unmarked, "entry", "entries"))
 	}
 }
 
@@ -99,7 +100,7 @@ func sameSchema(record string, md protoreflect.MessageDescriptor) (bool, error) 
 		return false, cli.Usage(problems[0].Hint, "table %s: %s", md.FullName(), problems[0].Message)
 	}
 	if v := schema.Classify(record, table.Record()); v.Class != schema.Safe {
-		return false, cli.Usage("pass the descriptors of the schema that the fold last ran with",
+		return false, cli.Usage("pass the descriptors of the schema that the node last ran with",
 			"table %s was stored under a schema other than --schema:\n%s", md.FullName(), strings.TrimSuffix(v.String(), "\n"))
 	}
 	return true, nil

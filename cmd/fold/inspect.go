@@ -53,8 +53,10 @@ type inspectFlags struct {
 
 func (p *program) inspectVerb() *cobra.Command {
 	f := &inspectFlags{}
-	c := p.verb("inspect DIR", "Show the contents of a fold or an artifact",
-		`Open a fold's store read-only and show its bucket, cursor and contents. The store is not changed.`, 1, &f.json, func(ctx context.Context, args []string) error {
+	c := p.verb("inspect DIR", "Show the contents of a store or an artifact",
+		`Show the bucket, the cursor and the contents of a node's store. The store is not changed.
+The cursor is the revision up to which the node has applied updates.`,
+		1, &f.json, func(ctx context.Context, args []string) error {
 			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error { return p.inspect(ctx, f, args[0], prog) })
 		})
 	c.Flags().StringVar(&f.store, "store", storeAuto, "the store's `kind`: auto, pebble or log")

@@ -122,7 +122,7 @@ func TestInspectPrintsEvictionAndPendingAudit(t *testing.T) {
 	if r.code != cli.ExitFailed {
 		t.Errorf("an open store: code %d, %s", r.code, r.out)
 	}
-	holdsAll(t, r.err, "hint: the fold is running")
+	holdsAll(t, r.err, "hint: the node is running")
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}

@@ -21,8 +21,10 @@ func isArtifact(path string) bool {
 // lockedError adds a hint to the error for a store that is in use and has no socket.
 func lockedError(err error) error {
 	if errors.Is(err, store.ErrLocked) {
-		return &cli.Error{Code: cli.ExitFailed, Err: err, Advice: "the fold is running without a socket or is still starting, or another fold command has the store open: " +
-			"try again, or use an export of it; a program opens the socket with foldhttp.Handler"}
+		return &cli.Error{Code: cli.ExitFailed, Err: err,
+			Advice: "the node is running without a socket or is still starting, " +
+				"or another fold command has the store open: " +
+				"try again, or use an export of it; a program opens the socket with foldhttp.Handler"}
 	}
 	return err
 }
@@ -53,8 +55,8 @@ func openOrCopy(ctx context.Context, path, kind string, open func(path, kind str
 		return nil, lockedError(locked)
 	}
 	if err != nil {
-		return nil, &cli.Error{Code: cli.ExitFailed, Err: fmt.Errorf("copy the running fold: %w", err),
-			Advice: "the fold may be stopping, or its disk may be full; check fold status and try again"}
+		return nil, &cli.Error{Code: cli.ExitFailed, Err: fmt.Errorf("copy the running node: %w", err),
+			Advice: "the node may be stopping, or its disk may be full; check fold status and try again"}
 	}
 	if s, err = open(filepath.Join(dir, artifact.DataName), kind); err != nil {
 		return nil, errors.Join(err, release())

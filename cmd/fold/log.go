@@ -91,10 +91,11 @@ type changeLine struct {
 func (p *program) logVerb() *cobra.Command {
 	const use = "log " + selectionUse
 	f, since, by, author := &rowsFlags{}, &pointFlag{}, "", ""
-	c := p.verb(use, "Print the changes in a fold's journal",
-		`Print the changes that a running fold or a stopped store has in its journal, oldest first: the time, the revision, the
-operation, the key, the old value and the new one, separated by tabs. If the writer has labeled the change, its author
-follows. On a terminal, long values are cut, and with a schema the fields that differ are listed below them.
+	c := p.verb(use, "Print the changes in a node's journal, which is its undo log",
+		`Print the changes that a running node or a stopped store has in its journal, oldest first.
+Each line has the time, the revision, the operation, the key, the old value and the new one, separated by tabs.
+If the writer has labeled the change, its author follows. On a terminal, long values are cut, and with a schema the
+fields that differ are listed below them.
 With --json, print one object per line.
 
 The operation is put, delete, purge, aged_out, rejected or repaired, and - stands for no value. In this command

@@ -28,12 +28,12 @@ func (p *program) permissionsVerb() *cobra.Command {
 or as an nsc command. It does not contact a server. For users whom you don't trust, --format accounts prints an account
 from which these roles can't change the bucket: reader, syncer, node, observer and restorer.
 
-  reader     runs folds, and reads and lists keys
+  reader     runs a node, and reads and lists keys
   writer     also writes keys, and can fence
   owner      also runs fold bucket, which creates, changes, compacts and removes the bucket and its side buckets
-  fencer     reads and installs the fencing token, but can't write rows or run a fold
+  fencer     reads and installs the fencing token, but can't write rows or run a node
   syncer     lets a reader call Sync on a replicated bucket
-  node       joins the fleet; add it to the role that runs the fold
+  node       joins the fleet; add it to reader, writer or owner
   observer   runs fold wait, fold top --bucket and fold verify --fleet
   operator   also forgets nodes
   session    opens sessions, and deletes the rows of dead ones; add it to writer

@@ -60,7 +60,7 @@ func TestRunbookAfterAPowerCut(t *testing.T) {
 			w.put(t, c.before...)
 			w.expect(t, 0, "restore-bucket", dirs[2], "--keep-later", "--yes")
 			w.put(t, c.after...)
-			holdsAll(t, w.expect(t, 0, "adopt-log", "--fleet", dirs[2], "--yes"), "has adopted")
+			holdsAll(t, w.expect(t, 0, "adopt-log", "--fleet", dirs[2], "--yes"), "has switched")
 
 			w.put(t, "y")
 			end := testkit.Value(w.bucket.Info(testkit.Context(t))).Last

@@ -254,7 +254,7 @@ func TestLockedStore(t *testing.T) {
 		if r.code != cli.ExitFailed {
 			t.Errorf("%s: code %d, %s", kind, r.code, r.err)
 		}
-		holdsAll(t, r.err, "open already", "hint: the fold is running")
+		holdsAll(t, r.err, "open already", "hint: the node is running")
 		if err := s.Close(); err != nil {
 			t.Fatal(err)
 		}

@@ -68,21 +68,22 @@ type putBackResult struct {
 func (p *program) putBackVerb() *cobra.Command {
 	const use = "put-back DIR [PREFIX]"
 	f := &putBackFlags{}
-	c := p.verb(use, "Copy the rows that a bucket has lost from a fold or an artifact",
-		`Create each key that a running fold, a stopped store or an artifact has and the bucket lacks. No value is overwritten,
-so the command can be repeated. Keys that were deleted on purpose return too, unless PREFIX or --deleted-since excludes them.
+	c := p.verb(use, "Copy rows from a store or an artifact to a bucket that has lost them",
+		`Create each key that a running node, a stopped store or an artifact has and the bucket lacks.
+No value is overwritten, so the command can be repeated.
+Keys that were deleted on purpose return too, unless PREFIX or --deleted-since excludes them.
 So do rows that have expired, and rows that are deleted while the command starts.
 
 To refill a bucket that was restored, re-created or purged, or to write back evicted rows, use
 fold restore-bucket DIR --keep-later instead. It respects later deletes, and keeps TTLs.
 
-With --rejected, instead replace each value that the fold rejected with the last one that it accepted.
-The exit code is then 1 if the fold has no such value for one of them.
+With --rejected, instead replace each value that the node rejected with the last one that it accepted.
+The exit code is then 1 if the node has no such value for one of them.
 
 At a site, the command compares the store with the mirror's origin, and skips the keys outside the mirror's filter.
 If the origin can't be read, it warns and compares the store with the mirror.
 
-The bucket must exist, and its keys must fit in memory. An artifact is verified first. Keys that aged out return
+The bucket must exist, and its keys must fit in memory. An artifact is verified first. Evicted keys return
 too, and a key whose newest value was rejected gets the last accepted one. Values keep their content type but lose
 their TTL, and are written in no fixed order. A warning counts the lost TTLs that the store has recorded.
 Keys that are invalid in a bucket, such as a@b, are skipped.`,

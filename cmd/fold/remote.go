@@ -82,7 +82,7 @@ func anyStoreKind() artifact.Options {
 }
 
 func addKey(c *cobra.Command, key *string) {
-	c.Flags().StringVar(key, "key", "", "the `name` of the fold's artifacts in the object store, including any folder prefix")
+	c.Flags().StringVar(key, "key", "", "the `name` of the artifacts in the object store, including any folder prefix")
 }
 
 // remote opens the artifacts under a key for reading. The caller must close the store.
@@ -122,7 +122,7 @@ func checkRemote(url, key string) error {
 	case !isURL(url) || openers[scheme] == nil && scheme != natsScheme:
 		return cli.Usage("such as nats://edge-artifacts, s3://bucket/folder, gs://bucket, azblob://container or file:///folder", "%q is not an object store URL", objects.RedactURL(url))
 	case key == "":
-		return cli.Usage("name the artifacts of one fold with --key", "--key is missing")
+		return cli.Usage("give the name of the artifacts with --key", "--key is missing")
 	}
 	if err := objects.CheckURL(url); err != nil {
 		return cli.Usage("", "%w", err)

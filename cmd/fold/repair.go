@@ -28,11 +28,11 @@ func (p *program) repairVerb() *cobra.Command {
 	f := &repairFlags{}
 	c := &cobra.Command{
 		Use:   "repair DIR --explain",
-		Short: "Explain how a fold would resume or repair itself at its next start",
-		Long: `Open a fold's store read-only and check whether the fold can resume from its cursor. If it can't,
+		Short: "Explain how a node would resume or repair itself at its next start",
+		Long: `Open a node's store read-only and check whether the node can resume from its cursor. If it can't,
 simulate its repair without changing the store or the bucket.
 
-Pass the repair options that the fold runs with. The exit code is 0 if the fold would continue, 1 if it would
+Pass the repair options that the node runs with. The exit code is 0 if the node would continue, 1 if it would
 refuse or the check failed, 2 for a usage error, and 3 if the server is unreachable.`,
 		Args: cli.Args(0, 1, "fold repair DIR --explain"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -47,13 +47,14 @@ refuse or the check failed, 2 for a usage error, and 3 if the server is unreacha
 			return p.repair(c.Context(), f)
 		},
 	}
-	c.Flags().BoolVar(&f.explain, "explain", false, "show what the fold would do, without doing it")
-	c.Flags().BoolVar(&f.audit, "audit", false, "if the fold would resume, also show what an audit would find")
+	c.Flags().BoolVar(&f.explain, "explain", false, "show what the node would do, without doing it")
+	c.Flags().BoolVar(&f.audit, "audit", false, "if the node would resume, also show what an audit would find")
 	c.Flags().StringVar(&f.dir, "dir", "", "the `store`, in place of DIR")
 	c.Flags().StringVar(&f.store, "store", storeAuto, "the store's `kind`: auto, pebble or log")
 	c.Flags().StringVar(&f.bucket, "bucket", "", "the bucket's `name` (default the one recorded in the store)")
 	c.Flags().StringVar(&f.mode, "mode", runtime.RepairAuto.String(), "the repair `mode`: auto, continue, relist, restore or off")
-	c.Flags().StringArrayVar(&f.artifacts, "artifact", nil, "`folder` of an exported fold to restore from; may be given more than once")
+	c.Flags().StringArrayVar(&f.artifacts, "artifact", nil,
+		"`folder` of an artifact to restore from; may be given more than once")
 	c.Flags().BoolVar(&f.adopt, "adopt-new-log", false, "follow a bucket that was re-created, restored or lost writes")
 	c.Flags().BoolVar(&f.emptyPutIsTombstone, "empty-put-is-tombstone", false, "read a put without bytes as a delete, for a bucket that slipstream writes to")
 	c.Flags().StringVar(&f.scratch, "scratch", "", "`folder` for temporary files (default the system's)")
@@ -70,7 +71,7 @@ func (f *repairFlags) check() (o runtime.RepairOptions, err error) {
 	case !f.explain:
 		return o, cli.Usage("to see what it would do, add --explain, and name its store", "a fold repairs itself when it starts; this command only explains the repair")
 	case f.dir == "":
-		return o, cli.Usage("name the fold's store", "DIR is missing")
+		return o, cli.Usage("name the node's store", "DIR is missing")
 	case !knownStore(f.store):
 		return o, cli.Usage("use auto, pebble or log", "invalid --store %q", f.store)
 	case f.timeout <= 0:
@@ -92,7 +93,7 @@ func (f *repairFlags) check() (o runtime.RepairOptions, err error) {
 		o.Source = &artifacts{dirs: f.artifacts, scratch: f.scratch}
 	}
 	if err := o.Validate(); err != nil {
-		return o, cli.Usage("name an exported fold with --artifact", "%w", err)
+		return o, cli.Usage("name an artifact's folder with --artifact", "%w", err)
 	}
 	return o, nil
 }

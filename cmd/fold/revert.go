@@ -66,11 +66,13 @@ type revertResult struct {
 func (p *program) revertVerb() *cobra.Command {
 	const use = "revert " + selectionUse + " --to POINT"
 	f := &revertFlags{}
-	c := p.verb(use, "Restore the earlier values of rows from a fold's journal",
-		`Write the values that a running fold or a stopped store had at an earlier point to the bucket, and delete the rows that were
-created since. The command shows the difference and asks. Each write is conditional: a row that someone else writes meanwhile
-keeps that value, and is named. Nothing is written if the journal does not cover the point. The exit code is 1 unless
-every selected row is restored.
+	c := p.verb(use, "Restore the earlier values of rows from a node's journal",
+		`Return the bucket's rows to the values that they had at an earlier point, and delete those created since.
+The values come from the journal, which is the undo log of a running node or a stopped store. Nothing is written if the
+journal does not cover the point.
+
+The command shows the difference and asks. If someone else writes a row meanwhile, the row keeps that value, and the
+command names it. The exit code is 1 unless every selected row is restored.
 
 --by undoes only one writer's changes, and leaves a row alone that someone else has written since. --author does not
 select: it labels the writes of the revert.

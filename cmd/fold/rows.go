@@ -58,9 +58,10 @@ type rowLine struct {
 func (p *program) rowsVerb() *cobra.Command {
 	const use = "rows " + selectionUse
 	f := &rowsFlags{}
-	c := p.verb(use, "Print the keys and values of a fold or an artifact",
-		`Print the rows of a running fold, a stopped store or an artifact in key order, from one snapshot: the key, the revision
-and the value, separated by tabs. On a terminal, long values are cut. With --json, print one object per line.
+	c := p.verb(use, "Print the keys and values of a store or an artifact",
+		`Print the rows of a running node, a stopped store or an artifact in key order, from one snapshot.
+Each line has the key, the revision and the value, separated by tabs. On a terminal, long values are cut.
+With --json, print one object per line.
 
 With a schema, values are printed as JSON, without the fields that BIND_FILL takes from the key. Without one, a
 value that is not plain text is printed as a quoted Go string. A value is followed by "rejected" or "unconfirmed"
@@ -73,7 +74,8 @@ where that applies.`+selectionHelp, 1, &f.json, func(ctx context.Context, args [
 	c.Args = cli.Args(1, math.MaxInt, "fold "+use)
 	f.addValueFlags(c)
 	c.Flags().BoolVar(&f.rejected, "rejected", false, "print only the keys whose newest value was rejected")
-	c.Flags().BoolVar(&f.unconfirmed, "unconfirmed", false, "print only the rows that may have been deleted while the fold missed updates")
+	c.Flags().BoolVar(&f.unconfirmed, "unconfirmed", false,
+		"print only the rows that may be stale, because the node missed updates that were then evicted")
 	c.Flags().Uint64Var(&f.limit, "limit", 0, "print at most this `number` of rows (default all)")
 	f.commonFlags.add(c, time.Hour)
 	return c

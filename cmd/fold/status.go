@@ -38,9 +38,11 @@ func (f *probeFlags) add(c *cobra.Command) {
 func (p *program) statusVerb() *cobra.Command {
 	f := &probeFlags{}
 	var wait time.Duration
-	c := p.verb("status DIR|URL...", "Show the state of folds, their problems and what to do",
-		`Show running folds, by their store or by the URL of their foldhttp handler, and stopped stores and artifacts.
-Exit with 1 if a fold is not ready or not running, and with 3 if one does not answer. With --wait, a fold is ready
+	c := p.verb("status DIR|URL...", "Show the state of nodes, their problems and what to do",
+		`Show the state and the problems of nodes. Name a running node by its store's directory, or by the URL of its
+HTTP handler. You can also name a stopped store or an artifact.
+
+Exit with 1 if a node is not ready or not running, and with 3 if one does not answer. With --wait, a node is ready
 only if it has caught up and applies updates, even if its /readyz accepts stale rows.
 
 --wait never locks a store, so it is safe while a node starts.
@@ -65,7 +67,7 @@ change the exit code.`, 1, &f.json, func(ctx context.Context, args []string) err
 			}
 			return nil
 		})
-	c.Flags().DurationVar(&wait, "wait", 0, "wait up to this long for all folds to have caught up")
+	c.Flags().DurationVar(&wait, "wait", 0, "wait up to this long for all nodes to have caught up")
 	f.add(c)
 	return c
 }
@@ -73,7 +75,7 @@ change the exit code.`, 1, &f.json, func(ctx context.Context, args []string) err
 // awaitReady probes the targets until all are ready or wait is over, and at least once.
 func (p *program) awaitReady(ctx context.Context, args []string, timeout, wait time.Duration) survey {
 	prog := &progress{to: p.Stderr, every: p.progressAfter}
-	prog.step("waiting for the folds")
+	prog.step("waiting for the nodes")
 	defer prog.start()()
 	for end := time.Now().Add(wait); ; {
 		s := probeAll(ctx, args, timeout, wait == 0)

@@ -52,7 +52,8 @@ func storeKind(path string) (string, error) {
 	}
 	err = fmt.Errorf("%s: %w: it is neither a log file, nor a folder with %s or with a Pebble database", path, store.ErrFormat, logstore.ExportName)
 	// ErrFormat's own hint suggests an empty directory, but this may be the parent of a good store.
-	return "", &cli.Error{Code: codeOf(err), Err: err, Advice: "check the path; a running fold shows its store on its status page"}
+	return "", &cli.Error{Code: codeOf(err), Err: err,
+		Advice: "check the path; a running node shows its store on its status page"}
 }
 
 // checkedKind returns the kind of the store at path, or an error if another kind was requested.

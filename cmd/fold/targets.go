@@ -141,7 +141,7 @@ func (t *target) read(ctx context.Context, arg string, openStopped bool) (err er
 	if err == nil {
 		t.Kind, t.Report = targetRunning, &r
 		if len(r.Folds) == 0 {
-			return errors.New("the process reports no fold")
+			return errors.New("the process reports no node")
 		}
 		if slices.ContainsFunc(r.Folds, func(f foldhttp.FoldReport) bool { return f.NotReady != "" }) {
 			t.code = cli.ExitFailed

@@ -22,7 +22,7 @@ func printExplanation(w io.Writer, dir string, x *runtime.Explanation, width int
 	if x.Scope != runtime.AllKeys().String() {
 		scope = fmt.Sprintf(", scope %s", x.Scope)
 	}
-	fmt.Fprintf(w, "The fold in %s of bucket %q%s %s.\n\n", dir, x.Bucket, scope, verdictText(x))
+	fmt.Fprintf(w, "The node in %s of bucket %q%s %s.\n\n", dir, x.Bucket, scope, verdictText(x))
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(t, "cursor:\t%s\n", cursor+evictionNote(x))
 	fmt.Fprintf(t, "log:\trevisions %d to %d\n", x.First, x.Last)
@@ -44,7 +44,7 @@ func printExplanation(w io.Writer, dir string, x *runtime.Explanation, width int
 	cli.Line(t, "pending audit", auditText(x.Owed))
 	cli.Line(t, "audit after start", auditText(x.ThenOwed))
 	if x.MayOwe {
-		cli.Line(t, "possible audit", "if the fold finds revisions missing after the cursor")
+		cli.Line(t, "possible audit", "if the node finds revisions missing after the cursor")
 	}
 	printAudit(t, x.Audit)
 	_ = t.Flush() // to a buffer
@@ -99,7 +99,8 @@ func printAudit(w io.Writer, a *runtime.ExplainedAudit) {
 	}
 	text := map[runtime.AuditVerdict]string{
 		runtime.AuditNone: "none pending", runtime.AuditUnproven: "the listing may be incomplete, so only a restore from an artifact clears it",
-		runtime.AuditBehind: a.Reason, runtime.AuditContradicts: "the fold and the bucket contradict each other: " + a.Reason,
+		runtime.AuditBehind:      a.Reason,
+		runtime.AuditContradicts: "the node and the bucket contradict each other: " + a.Reason,
 	}[a.Verdict]
 	if a.Verdict == runtime.AuditSettles {
 		text = "would succeed: " + changes(a.Report)

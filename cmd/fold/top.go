@@ -29,9 +29,9 @@ type topFlags struct {
 func (p *program) topVerb() *cobra.Command {
 	f := &topFlags{}
 	var c *cobra.Command
-	c = p.verb("top [DIR|URL... | --bucket BUCKET]", "Watch folds, one per line, those with problems first",
-		`Show the state, lag, update rate, running call, failures and first problem of each fold. On a terminal the view
-refreshes: the arrow keys select a fold to see its details, and q quits. Otherwise, or with --count or --json, print
+	c = p.verb("top [DIR|URL... | --bucket BUCKET]", "Watch nodes, one per line, those with problems first",
+		`Show the state, lag, update rate, running call, failures and first problem of each node. On a terminal the view
+refreshes: the arrow keys select a node to see its details, and q quits. Otherwise, or with --count or --json, print
 plain tables or lines of JSON.
 
 Without DIR or URL, ask the nodes that have joined the bucket's fleet instead, and show one line for each cause:
@@ -44,8 +44,8 @@ every node. Among the elections, (fence) is that of Lead. A leader that did not 
 
 With DIR or URL, the columns are:
 
-  APPLIED   the cursor
-  LAG       its lag behind the last known revision, in revisions and time, or ? without a watch
+  APPLIED   the revision up to which the node has applied updates
+  LAG       how far it is behind the bucket, in revisions and time, or ? while it does not follow the bucket
   UPD/S     updates per second since the last refresh
   BUSY      the hook or commit that is running, and for how long
   FAILS     consecutive failures of the current commit

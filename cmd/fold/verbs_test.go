@@ -195,7 +195,7 @@ func TestExportLeavesTheStore(t *testing.T) {
 		if r.code != cli.ExitFailed {
 			t.Errorf("an open store: code %d, %s", r.code, r.out)
 		}
-		holdsAll(t, r.err, "open already", "hint: the fold is running")
+		holdsAll(t, r.err, "open already", "hint: the node is running")
 		if err := s.Close(); err != nil {
 			t.Fatal(err)
 		}

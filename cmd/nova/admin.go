@@ -225,7 +225,7 @@ func (p *program) trimVerb() *cobra.Command {
 	var f clientFlags
 	c := &cobra.Command{
 		Use:   "trim ADDR SEQ_NUM",
-		Short: "Remove the records before a sequence number, in whole frames",
+		Short: "Remove the records before a sequence number, except those that share its NATS message",
 		Args:  cli.Args(2, 2, addrIs+", and a number"),
 		RunE: func(c *cobra.Command, args []string) error {
 			cl, err := f.client(p)

@@ -78,7 +78,7 @@ func (p *program) appendVerb() *cobra.Command {
 
 By default records are appended at least once: unacknowledged ones are resent after a lost connection.
 
-With --match-seq-num the records must get consecutive sequence numbers from that one.
+With --match-seq-num the append succeeds only if the records get consecutive sequence numbers from that one.
 A batch is then resent only if it was certainly not written.
 The input is split into batches of up to 1,000 records or 1 MiB, which are appended atomically, one at a time.
 If NATS or a proxy refuses a batch as too large, it is split further.

@@ -79,8 +79,8 @@ func (p *program) serveVerb() *cobra.Command {
 	fl.StringVar(&f.clientCA, "tls-client-ca", "", "require client certificates from the authorities in this PEM `file`")
 	fl.StringVar(&f.metrics, "metrics", "", "serve Prometheus /metrics on this `address`; a non-loopback address requires --auth")
 	fl.StringVar(&f.data, "data", "nova-data", "data `folder` of the embedded nats-server")
-	fl.StringVar(&f.sync, "sync", "always", "when records are synced to the disk: always, before each "+
-		"acknowledgement, or at an `interval` such as 2m, whose records a power cut can lose")
+	fl.StringVar(&f.sync, "sync", "always", "when to sync records to the disk: always (before each "+
+		"acknowledgement), or at an `interval` such as 2m; a power cut can lose the last interval's records")
 	fl.StringVar(&f.natsListen, "nats-listen", "", "expose the embedded nats-server, without a password, on this loopback `address`")
 	fl.StringVar(&f.nats, "nats", "", "`URLs` of the NATS cluster that stores the streams (default $NOVA_NATS, or an embedded server)")
 	fl.DurationVar(&f.natsWait, "nats-wait", 0, "how long to wait at the start if --nats is down, such as 1h")

@@ -88,7 +88,7 @@ func Groups(g store.Getter) (f groups.File, asOf uint64) {
 
 var storeLosses = []loss{
 	{reflect.TypeFor[holder](), "purged values stay in the files, damage is not shown in the status, " +
-		"batches ignore the memory budget, and folds that share memory take no turns"},
+		"batches ignore the memory budget, and nodes that share memory take no turns"},
 }
 
 // HiddenByStore returns what a fold loses because s is a wrapper.

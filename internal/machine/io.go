@@ -307,10 +307,11 @@ func (e *FailStopError) Unwrap() error { return e.Err }
 // Hint returns advice for the operator.
 func (e *FailStopError) Hint() string {
 	if e.What == FailedStore {
-		return "reads still serve the data up to the cursor; check the store's disk, then restart; with Options.KeepRetrying a fold waits for the store"
+		return "reads still serve the data up to the cursor; check the store's disk, then restart; " +
+			"with Options.KeepRetrying a node waits for the store"
 	}
 	return "reads still serve the data up to the cursor; fix the hook that fails on the next updates, then restart; " +
-		"a table's hook can skip a row with fold.Reject, and with Options.KeepRetrying a fold waits for the hook"
+		"a table's hook can skip a row with fold.Reject, and with Options.KeepRetrying a node waits for the hook"
 }
 
 // ShutdownError ends a loop whose last flush did not finish before the deadline.

@@ -146,7 +146,7 @@ func Join(ctx context.Context, js jetstream.JetStream, bucket string, f *runtime
 func newNode(js jetstream.JetStream, bucket string, f *runtime.Fold, m Member) (*node, error) {
 	self, err := m.entry()
 	if err == nil && f.Status().Fleet != nil {
-		err = errors.New("the fold has joined already")
+		err = errors.New("the node has joined already")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("join the fleet of bucket %q: %w", bucket, err)

@@ -111,7 +111,8 @@ func outlastLeases(ctx context.Context, entries []entry, serverTime, read time.T
 		}
 		if bounded && time.Until(deadline) < left {
 			return advised{
-				fmt.Errorf("node %q has strict readiness, and may be ready for another %v", e.Name, left.Round(time.Second)),
+				fmt.Errorf("node %q uses fold.StrictReadiness, and may be ready for another %v",
+					e.Name, left.Round(time.Second)),
 				"try again after that time, or with a longer timeout",
 			}
 		}

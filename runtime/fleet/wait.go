@@ -480,7 +480,7 @@ func (w *waiter) notServed() error {
 		}
 	case slices.ContainsFunc(r.Behind, func(n Node) bool { return n.Reason == reasonUnconfirmed }):
 		hint = "a node has missed updates, and may serve rows that were deleted; its status has the command that lists them; " +
-			"publish an artifact from another node, or if all nodes have this doubt, see `fold confirm --help`"
+			"publish an artifact from another node, or if all nodes may have missed writes, see `fold confirm --help`"
 	case slices.ContainsFunc(r.Behind, func(n Node) bool { return n.Reason == reasonNoRender }):
 		hint = "wait again; a node whose release has dropped Render holds up waits for 10 s after its start"
 	case slices.ContainsFunc(r.Behind, func(n Node) bool { return n.Reason == reasonRetrying }):

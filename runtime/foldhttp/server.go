@@ -184,7 +184,7 @@ func (v view) serveReady(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	if len(targets) == 0 {
-		errs = append(errs, errors.New("no fold has been added"))
+		errs = append(errs, errors.New("no node has been added"))
 	}
 	if err := errors.Join(errs...); err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)

@@ -144,7 +144,7 @@ func TestTwoFoldsOfOneBucket(t *testing.T) {
 	wantAnswer(t, h, "/rejected", 200, "[]")
 	h.Remove(b)
 	wantAnswer(t, h, "/readyz", 200, "ready")
-	wantAnswer(t, Handler(), "/readyz", 503, "no fold")
+	wantAnswer(t, Handler(), "/readyz", 503, "no node")
 	wantAnswer(t, New(Options{NoSocket: true, Ready: func(runtime.Status) error { return io.EOF }}, a), "/readyz", 503, "EOF")
 }
 

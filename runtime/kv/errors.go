@@ -81,7 +81,8 @@ func (e *ExpiredError) Is(target error) bool { return target == ErrCursorExpired
 
 // Hint returns advice for the operator.
 func (e *ExpiredError) Hint() string {
-	return "messages were removed before this reader received them; a fold repairs itself if its Repair option allows it; " +
+	return "messages were removed before this reader received them; " +
+		"a node repairs itself if its Repair option allows it; " +
 		"retain messages for longer than readers stay offline"
 }
 
@@ -114,7 +115,7 @@ func (e *LogChangedError) Is(target error) bool {
 func (e *LogChangedError) Hint() string {
 	return "the bucket was re-created, restored from a backup, or lost writes in a power cut, " +
 		"or this is the NATS of another environment; reads still serve the local data; " +
-		"a fold that needs an operator for this stops, and its status then has the remedy"
+		"a node that needs an operator for this stops, and its status then has the remedy"
 }
 
 // UnsupportedError names the setting or the capability that is missing.

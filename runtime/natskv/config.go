@@ -171,7 +171,7 @@ func (c BucketConfig) Validate() error {
 	case c.MaxAge < 0 || c.MaxBytes < 0 || c.MaxValueSize < 0 || c.Timeout < 0:
 		return fmt.Errorf("options MaxAge, MaxBytes, MaxValueSize and Timeout must not be negative")
 	case c.MarkerTTL != 0 && c.MarkerTTL < time.Second:
-		return fmt.Errorf("option MarkerTTL is %v; want at least 1s, or 0 for no markers", c.MarkerTTL)
+		return fmt.Errorf("option MarkerTTL is %v; want at least 1s, or 0 for no expiry markers", c.MarkerTTL)
 	case c.MarkerTTL != 0 && c.MessageTTL == Off:
 		return fmt.Errorf("option MarkerTTL needs MessageTTL, which is off")
 	case c.Sealed && c.MarkerTTL != 0:

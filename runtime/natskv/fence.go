@@ -235,7 +235,8 @@ func (b *Bucket) checkOutlivesRestart(c *jetstream.StreamConfig) error {
 	if c.MaxAge == 0 || c.SubjectDeleteMarkerTTL > 0 || c.Storage == jetstream.MemoryStorage {
 		return nil
 	}
-	detail := fmt.Sprintf("has a max age of %v and no age-out markers, so a restart of nats-server would remove its fence record", c.MaxAge)
+	detail := fmt.Sprintf("has a max age of %v and no expiry markers, "+
+		"so a restart of nats-server would remove its fence record", c.MaxAge)
 	return b.stream.Unsupported("fence", "MarkerTTL", detail, b.keepRecordAdvice())
 }
 

@@ -39,7 +39,7 @@ func (x *restoreRun) whyNotAdopt(fetched Manifest, remote store.Snapshot) (strin
 	case unconfirmed:
 		return "it has unconfirmed rows, which must be compared with the bucket", nil
 	case !x.adoptable:
-		return "the fold's tables must see each row", nil
+		return "the node's tables must see each row", nil
 	}
 	return "", nil
 }

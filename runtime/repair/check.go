@@ -52,7 +52,7 @@ const (
 		"before the bucket evicts the updates after the last artifact"
 	hintNewNode  = "publish an artifact from a node that is caught up with fold export"
 	hintContinue = "; or set Options.Repair.Mode to RepairContinue, as fold.Open does, to go on with unconfirmed rows"
-	hintScope    = "export from a fold whose scope covers this fold's"
+	hintScope    = "export from a node whose scope covers this node's"
 )
 
 // refuseRestore returns the error for a restore without a usable candidate.
@@ -127,7 +127,7 @@ func (t target) check(m Manifest, r *Report) string {
 		return "has no key scope on record, so it may lack keys that were never deleted"
 	}
 	if !covers {
-		return fmt.Sprintf("%s the fold's scope %q: its scope is %q", whyScope, t.scope, m.Scope)
+		return fmt.Sprintf("%s the node's scope %q: its scope is %q", whyScope, t.scope, m.Scope)
 	}
 	at := protocol.Position{Log: m.Log.CreatedUnixNano, Revision: m.Cursor.Revision()}
 	if at.Log != 0 && t.log.Log != 0 && at.Log != t.log.Log {
@@ -137,7 +137,7 @@ func (t target) check(m Manifest, r *Report) string {
 	r.decide("restore_ahead", fmt.Sprint(ahead), "artifact", m.ID, "artifact_log", at.Log, "artifact_revision", at.Revision,
 		"local_log", t.local.Log, "local_revision", t.local.Revision)
 	if !ahead {
-		return fmt.Sprintf("is not ahead of the fold's cursor %d", t.local.Revision)
+		return fmt.Sprintf("is not ahead of the node's cursor %d", t.local.Revision)
 	}
 	allowed := protocol.RestoreAllowed(at, t.local, t.log)
 	r.decide("restore_allowed", fmt.Sprint(allowed), "artifact", m.ID, "artifact_log", at.Log, "artifact_revision", at.Revision,

@@ -120,7 +120,7 @@ func TestRestoreRefusal(t *testing.T) {
 	gone := &kv.ExpiredError{Bucket: "sim", Cursor: kv.CursorAt(7), First: 20}
 	p := &Repairer{}
 	why := []CandidateRefusal{
-		{ID: "old", Cursor: kv.CursorAt(3), Why: "is not ahead of the fold's cursor 7"},
+		{ID: "old", Cursor: kv.CursorAt(3), Why: "is not ahead of the node's cursor 7"},
 		{ID: "torn", Why: "can't be read", Err: broken},
 	}
 	info := kv.LogInfo{Bucket: "sim", First: 20, Last: 30}
@@ -132,7 +132,10 @@ func TestRestoreRefusal(t *testing.T) {
 	if refused.First != 20 || refused.Last != 30 || refused.Cursor != kv.CursorAt(7) || refused.Plan != protocol.PlanRestore {
 		t.Errorf("numbers %+v", refused)
 	}
-	for _, part := range []string{`bucket "sim"`, `artifact "old" at cursor 3 is not ahead of the fold's cursor 7`, `artifact "torn" at cursor none can't be read: broken`, "20 to 30"} {
+	for _, part := range []string{
+		`bucket "sim"`, `artifact "old" at cursor 3 is not ahead of the node's cursor 7`,
+		`artifact "torn" at cursor none can't be read: broken`, "20 to 30",
+	} {
 		if !strings.Contains(err.Error(), part) {
 			t.Errorf("%q lacks %q", err, part)
 		}

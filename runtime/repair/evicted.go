@@ -52,5 +52,5 @@ func (x *restoreRun) keepsDespite(m Manifest, key string, row uint64) bool {
 	return tables.KindOf(key) == protocol.RowKept && !ofSession
 }
 
-const whyLacksEvicted = "lacks rows that the fold has kept; its exporter may have started after the bucket had " +
+const whyLacksEvicted = "lacks rows that this node still serves; its exporter may have started after the bucket had " +
 	"stopped evicting"

@@ -50,7 +50,7 @@ func (m *oldMarkers) flush() (err error) {
 
 	snap, err := m.fold.Snapshot()
 	if err != nil {
-		return fmt.Errorf("read the fold: %w", err)
+		return fmt.Errorf("read the store: %w", err)
 	}
 	defer func() { err = errors.Join(err, snap.Close()) }()
 
@@ -61,7 +61,7 @@ func (m *oldMarkers) flush() (err error) {
 		hasRow, err := snap.Get(key, &row)
 		row.Release()
 		if err != nil {
-			return fmt.Errorf("read the fold: %w", err)
+			return fmt.Errorf("read the store: %w", err)
 		}
 
 		if !hasRow {

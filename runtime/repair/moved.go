@@ -20,6 +20,6 @@ func (p *Repairer) explainMove(e *RefusedError) {
 	e.Why = moved.Why()
 	e.What = "if you have moved the node to or from a mirror, by its server or by Config.Domain, run " +
 		p.command("adopt-log", moved.Flags...) + " against its new server" + when +
-		", which shows the rows that this bucket lacks, and then replaces the fold's rows with the bucket's; " +
+		", which shows the rows that this bucket lacks, and then replaces the node's rows with the bucket's; " +
 		"or move the node back; if it has not moved, " + e.What
 }

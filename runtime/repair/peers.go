@@ -97,7 +97,7 @@ func (x *restoreRun) unseen(key string, local, remote store.Getter) (bool, error
 	row, _, rowErr := store.RowHeader(local, key)
 	marked, markErr := store.IsUnconfirmed(local, key)
 	if err := errors.Join(rowErr, markErr); err != nil {
-		return false, fmt.Errorf("read the fold: %w", err)
+		return false, fmt.Errorf("read the store: %w", err)
 	}
 	return protocol.RowUnseenByExporter(row.Version.Seq(), marked, missedUpTo(x.q.Owed), x.doubt), nil
 }

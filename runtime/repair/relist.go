@@ -112,7 +112,7 @@ func (p *Repairer) deleteUnlisted(ctx context.Context, info kv.LogInfo, rule *un
 func (p *Repairer) unlisted(ctx context.Context, l *listing, rule *unlistedRule, stale *spill, r *Report) (err error) {
 	snap, err := p.fold.Snapshot()
 	if err != nil {
-		return errors.Join(fmt.Errorf("read the fold: %w", err), l.keys.close())
+		return errors.Join(fmt.Errorf("read the store: %w", err), l.keys.close())
 	}
 	defer func() { err = errors.Join(err, snap.Close()) }()
 	return p.walk(ctx, snap, l, kv.Scope{}, r, func(k pair) error {

@@ -29,7 +29,7 @@ func (x *restoreRun) readReceived(m Manifest, local store.Snapshot) (err error) 
 	}
 
 	if x.received, err = layout.ReadPassed(local); err != nil {
-		return fmt.Errorf("read the fold: %w", err)
+		return fmt.Errorf("read the store: %w", err)
 	}
 	if !x.p.hasPeers() { // an earlier restore may have removed rows only because its exporter had missed them
 		x.received.CompleteTo = 0

@@ -84,7 +84,8 @@ func (x *restoreRun) sift(
 		}
 		listed := last == kv.OpPut
 		if listed && missed(keys.seq, rows.version, fetched.Cursor) {
-			return &unusableError{why: fmt.Sprintf("lacks a key that the bucket has at revision %d and the fold at revision %v", keys.seq, rows.version)}
+			return &unusableError{why: fmt.Sprintf(
+				"lacks a key that the bucket has at revision %d and the node at revision %v", keys.seq, rows.version)}
 		}
 		local := protocol.KeyState{Present: true, Revision: rows.version.Seq()}
 		if protocol.RestoreKey(local, protocol.KeyState{}, false, listed) != protocol.RestoreDelete {

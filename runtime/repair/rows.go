@@ -84,7 +84,7 @@ func (s *rowStream) next() (bool, error) {
 		s.at, err = openSide(s.g, in)
 	}
 	if err != nil {
-		return false, fmt.Errorf("read the fold: %w", err)
+		return false, fmt.Errorf("read the store: %w", err)
 	}
 	return s.at != nil, nil
 }
@@ -93,7 +93,7 @@ func (s *rowStream) next() (bool, error) {
 func (s *rowStream) seek(to []byte) (has bool, err error) {
 	for has = true; has && err == nil && bytes.Compare(s.at.it.Key(), to) < 0; {
 		if err = s.at.moved(s.at.it.SeekTo(to)); err != nil {
-			return false, fmt.Errorf("read the fold: %w", err)
+			return false, fmt.Errorf("read the store: %w", err)
 		}
 		if !s.at.has {
 			err = s.close()

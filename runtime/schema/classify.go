@@ -79,7 +79,7 @@ func (v Verdict) String() string {
 
 // Hint returns advice for a verdict of Breaking, and "" for any other.
 func (v Verdict) Hint() string {
-	const emptyStore = "an empty store directory, which folds what the bucket still holds"
+	const emptyStore = "an empty store directory, which is filled with what the bucket still holds"
 	const revertKeys = "revert the change, or declare the new schema as a second message with its own keys and copy the rows to it; " +
 		"do not switch to an empty store before the bucket's keys are rewritten for the new schema: rows under the old keys may be missing or misread"
 	var fixes []string

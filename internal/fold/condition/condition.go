@@ -95,9 +95,11 @@ func (b *Bar) Hint() string { return b.Finding.Hint }
 // Audit says what the reasons of Status.Owed mean for the rows.
 func Audit(reasons string) string {
 	return strings.NewReplacer("+", "; ",
-		kv.AuditIdentity.String(), "rows may be outdated: the fold could not confirm that the bucket is the one that it followed before",
-		kv.AuditMarkers.String(), "deleted rows may remain: the bucket may have removed a delete before this fold read it",
-		kv.AuditListing.String(), "rows may be missing: the bucket may have evicted them before this fold read them",
+		kv.AuditIdentity.String(),
+		"rows may be outdated: the node could not confirm that the bucket is the one that it followed before",
+		kv.AuditMarkers.String(),
+		"deleted rows may remain: the bucket may have removed a delete before this node read it",
+		kv.AuditListing.String(), "rows may be missing: the bucket may have evicted them before this node read them",
 	).Replace(reasons)
 }
 

@@ -3,21 +3,21 @@ package condition
 import "strings"
 
 var causeTexts = map[string]string{
-	"cursor expired":   "The bucket had dropped updates that this fold had not read.",
-	"keys overwritten": "The keys were written again while this fold was away, which is normal.",
-	"no cursor":        "The fold started without a position in the bucket.",
+	"cursor expired":   "The bucket had dropped updates that this node had not read.",
+	"keys overwritten": "The keys were written again while this node was away, which is normal.",
+	"no cursor":        "The node started without a position in the bucket.",
 	"log replaced":     "The bucket was deleted and created again.",
 	"log rewound":      "The bucket lost its latest writes, as after the restore of a backup.",
 }
 
 var planTexts = map[string]string{
-	"stop":              "The fold may not repair that by itself.",
+	"stop":              "The node may not repair that by itself.",
 	"relist":            "The repair reads the bucket's current values again.",
 	"restore":           "The repair takes the rows of an artifact.",
 	"adopt":             "The repair replaces the rows with those of the bucket as it is now.",
 	"refuse relist":     "The bucket may have evicted rows, so reading it again would lose them.",
-	"no restore source": "The repair needs an artifact, and the fold has no source for one.",
-	"continue": "Without an artifact, the fold keeps the rows that the bucket no longer lists, " +
+	"no restore source": "The repair needs an artifact, and the node has no source for one.",
+	"continue": "Without an artifact, the node keeps the rows that the bucket no longer lists, " +
 		"and marks them as unconfirmed.",
 	"audit: list":     "The audit compares the rows with the bucket's keys.",
 	"audit: unproven": "The bucket evicts values, so its keys can't show which rows were deleted.",

@@ -59,7 +59,7 @@ func (in injector) Fold(ctx context.Context, changes []repair.Change) error {
 	case err := <-done:
 		return err
 	case <-f.ctx.Done():
-		return fmt.Errorf("fold %d changes: %w", len(changes), f.ctx.Err())
+		return fmt.Errorf("apply %d changes: %w", len(changes), f.ctx.Err())
 	}
 }
 

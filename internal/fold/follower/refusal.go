@@ -28,7 +28,7 @@ const (
 )
 
 var (
-	errPermitted    = errors.New("an operator has permitted adopting the log")
+	errPermitted    = errors.New("an operator has permitted the node to replace its rows")
 	errRestoreAgain = errors.New("looking for an artifact again")
 	errBucketBack   = errors.New("the bucket that the store has followed is back")
 	errBucketFilled = errors.New("the new bucket has rows")

@@ -109,7 +109,8 @@ func (r *campaign) lastRevision(ctx context.Context) (uint64, error) {
 	cursor := r.Cursor()
 	info, err := r.Bucket.Info(ctx)
 	if err == nil && info.Last < cursor {
-		err = fmt.Errorf("bucket %q ends at revision %d, below the fold's %d; it may have been re-created or rewound", r.Bucket.Name(), info.Last, cursor)
+		err = fmt.Errorf("bucket %q ends at revision %d, below the node's %d; it may have been re-created or rewound",
+			r.Bucket.Name(), info.Last, cursor)
 	}
 	return info.Last, err
 }

@@ -59,11 +59,11 @@ func (e *MovedError) Unwrap() error { return e.LogChangedError }
 // Why returns the likely cause.
 func (e *MovedError) Why() string {
 	if e.Move == ToMirror {
-		return "the bucket is a mirror that the fold has not followed before, " +
+		return "the bucket is a mirror that the node has not followed before, " +
 			"so the node has probably moved to it from the origin or from another mirror, " +
 			"unless the mirror was replaced"
 	}
-	return "the bucket is older than the one that the fold has followed, " +
+	return "the bucket is older than the one that the node has followed, " +
 		"so the node has probably moved from a mirror to its origin, or to the NATS of another environment"
 }
 

@@ -201,7 +201,7 @@ func (e *consumerLimitError) Unwrap() error { return e.err }
 
 // Hint returns advice for the operator.
 func (e *consumerLimitError) Hint() string {
-	return fmt.Sprintf("each fold needs one consumer, and one more during an audit; raise the limit with %s, "+
+	return fmt.Sprintf("each node needs one consumer, and one more during an audit; raise the limit with %s, "+
 		"and the account's max_consumers if it has one; "+
 		"where neither is set, the server's default_max_consumers of 1000 applies", e.command)
 }

@@ -246,7 +246,7 @@ func (b *Bucket) consumerFindings(info *jetstream.StreamInfo, ofAccount int) []F
 	if info == nil {
 		return nil
 	}
-	const need = "each fold needs one, and another during an audit"
+	const need = "each node needs one, and another during an audit"
 	used := info.State.Consumers
 	if nearlyFull(int64(used), int64(ofAccount)) {
 		return []Finding{{

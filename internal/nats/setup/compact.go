@@ -187,7 +187,7 @@ func (e *obstacleError) Hint() string {
 	b := e.bucket
 	remedy := "raise its limit, or copy the rows to a new bucket, as in " + markersGuide
 	if e.info.Config.Mirror != nil {
-		remedy = "a new mirror of a compacted origin has no old markers; see " + markersGuide
+		remedy = "a new mirror of a compacted origin has no old delete markers; see " + markersGuide
 	}
 
 	if e.obstacle == kvstream.OneReplica && b.canReplicate(e.info) {
@@ -267,7 +267,7 @@ func compactionWarnings(name string, c *config, o CompactOptions) []string {
 		warnings = append(warnings, "the earlier values of the deleted keys are removed too")
 	}
 	if c.Mirror != nil {
-		warnings = append(warnings, "the markers are also removed from the mirror's origin")
+		warnings = append(warnings, "the delete markers are also removed from the mirror's origin")
 	}
 	if c.Storage == jetstream.FileStorage {
 		warnings = append(warnings,

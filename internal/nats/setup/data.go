@@ -143,7 +143,8 @@ func (b *Bucket) limitFindings(info *jetstream.StreamInfo) (all []Finding) {
 	}
 	if nearlyFull(int64(state.Consumers), int64(c.MaxConsumers)) {
 		all = append(all, b.finding(Problem, "full", "run: "+b.fixCommand("--max-consumers", fmt.Sprint(4*c.MaxConsumers)),
-			"has %d of its %d consumers; each fold needs one, and another during an audit", state.Consumers, c.MaxConsumers))
+			"has %d of its %d consumers; each node needs one, and another during an audit",
+			state.Consumers, c.MaxConsumers))
 	}
 	if c.DiscardNewPerSubject {
 		all = append(all, b.finding(Problem, "discard_new_per_subject",
@@ -194,7 +195,7 @@ func (b *Bucket) featureFindings(info *jetstream.StreamInfo) (all []Finding) {
 	}
 	if c.MaxAge > 0 && c.SubjectDeleteMarkerTTL == 0 && (c.Storage == jetstream.FileStorage || !c.AllowMsgTTL) {
 		note("markers", "for fences and Lead, with Config.NATS.NoTTLs on nodes that keep evicted rows",
-			"--marker-ttl 1s", "has a max age and no markers, so it can't keep a fencing token")
+			"--marker-ttl 1s", "has a max age and no expiry markers, so it can't keep a fencing token")
 	}
 	return all
 }

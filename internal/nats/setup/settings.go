@@ -67,7 +67,8 @@ func limitSettings() []Setting {
 		format: func(c *config) string { return fmt.Sprint(c.MaxMsgsPerSubject) },
 		field:  func(c *config) (string, any) { return "max_msgs_per_subject", c.MaxMsgsPerSubject },
 	}, {
-		Flag: "max-consumers", Usage: "largest `number` of consumers; each fold needs one, and another during an audit", Later: true,
+		Flag: "max-consumers", Usage: "largest `number` of consumers; each node needs one, and another during an audit",
+		Later:  true,
 		parse:  func(c *config, text string) error { return parseCount(&c.MaxConsumers, text, math.MaxInt32) },
 		format: func(c *config) string { return fmt.Sprint(c.MaxConsumers) },
 		field:  func(c *config) (string, any) { return "max_consumers", c.MaxConsumers },
@@ -83,7 +84,7 @@ func featureSettings() []Setting {
 		format: func(c *config) string { return fmt.Sprint(c.AllowMsgTTL) },
 		field:  func(c *config) (string, any) { return "allow_msg_ttl", c.AllowMsgTTL },
 	}, {
-		Flag: "marker-ttl", Usage: "leave a marker for this `duration` when a value expires; it implies --ttls",
+		Flag: "marker-ttl", Usage: "leave an expiry marker for this `duration` when a value expires; it implies --ttls",
 		parse:  func(c *config, text string) error { return parseDuration(&c.SubjectDeleteMarkerTTL, text) },
 		format: func(c *config) string { return c.SubjectDeleteMarkerTTL.String() },
 		field:  func(c *config) (string, any) { return "subject_delete_marker_ttl", c.SubjectDeleteMarkerTTL },

@@ -58,7 +58,7 @@ func Reconciler(r runtime.ReconcileStatus, now time.Time) string {
 	text := fmt.Sprintf("%d queued, %d running, %d failing", r.Queued, r.Running, r.Failing)
 	switch {
 	case r.Loading:
-		text += "; waiting for the fold to catch up"
+		text += "; waiting for the node to catch up"
 	case !r.FirstPassDone:
 		text += "; in the first pass"
 	}

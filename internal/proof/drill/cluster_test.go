@@ -40,7 +40,7 @@ func TestRestoreABucketOnACluster(t *testing.T) {
 
 	restored := s.replicated("")
 	n.contains(n.runbook(remedy, 0), "Wrote 1 change")
-	n.contains(n.runbook(remedy, 1), "has adopted")
+	n.contains(n.runbook(remedy, 1), "has switched")
 
 	leader := restored.Cluster.Leader
 	for round := range 2 {

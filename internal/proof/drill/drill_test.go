@@ -78,7 +78,7 @@ func TestBucketRecreated(t *testing.T) {
 	n.serves("one", "a", "b")
 	n.contains(n.runbook("The separate steps", 0), "Wrote 1 change to", "wrote it later: route.acme.b")
 	for _, n := range []*node{n, other} {
-		n.contains(n.runbook("The separate steps", 2), "has adopted", "removing 0 of")
+		n.contains(n.runbook("The separate steps", 2), "has switched", "removing 0 of")
 		n.serves("one", "a")
 		n.serves("two", "b")
 	}
@@ -255,7 +255,7 @@ func TestRestoreABucket(t *testing.T) {
 
 	n.contains(n.runbook(remedy, 0), "Wrote 3 changes", "3 left alone")
 	n.contains(n.runbook(remedy, 0), "Wrote 0 changes")
-	n.contains(n.runbook(remedy, 1), "has adopted", "removing 1 of")
+	n.contains(n.runbook(remedy, 1), "has switched", "removing 1 of")
 	testkit.Must(s, down.systemctl("start router"))
 	all = append(all, s.newNode("DRILL_NODE=r3"))
 	s.put("after:80", "z")

@@ -109,7 +109,7 @@ func TestFleetIncidents(t *testing.T) {
 		s.createBucket()
 	})
 	s.put("again:80", append(domains[1:], "new")...)
-	s.contains(op.runbook("The separate steps", 1), "has adopted", "removing 1 of its 545 rows")
+	s.contains(op.runbook("The separate steps", 1), "has switched", "removing 1 of its 545 rows")
 	testkit.Must(s, all[4].systemctl("start router"))
 	all.serve("again:80", "d1", "new")
 	all.serve("", "d0")

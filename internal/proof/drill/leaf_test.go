@@ -154,7 +154,7 @@ func TestLeafLayout(t *testing.T) {
 	l.mirror(eu)
 	l.await("the node stops", 0, func() bool { return errors.Is(db.Err(), kv.ErrLogReplaced) })
 	l.await("the mirror has the row", 0, func() bool { return strings.Contains(site.sh("nats kv ls edge"), "route.acme.a") })
-	l.contains(site.sh("fold adopt-log --fleet --yes '"+store+"'"), "has adopted", "removing 3 of its 4")
+	l.contains(site.sh("fold adopt-log --fleet --yes '"+store+"'"), "has switched", "removing 3 of its 4")
 }
 
 func (l *layout) uploadStaysAtItsSite() {

@@ -32,7 +32,7 @@ func TestANodeThatMovesBetweenAMirrorAndItsOrigin(t *testing.T) {
 		}
 
 		command := strings.Trim(regexp.MustCompile("`.*?`").FindString(status.Hint), "`")
-		l.contains(l.host(eu).sh(command+" --yes"), "has adopted")
+		l.contains(l.host(eu).sh(command+" --yes"), "has switched")
 		l.await("the node applies the delete", 0, func() bool {
 			has, err := db.Tables.Route.Has(l.ctx(), routesv1fold.RouteKey{Tenant: "acme", Domain: move.deleted})
 			return err == nil && !has

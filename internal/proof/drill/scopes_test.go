@@ -57,7 +57,7 @@ func TestLostBucketWithSeveralScopes(t *testing.T) {
 	put("globex", "busy")
 
 	step(0, dirs["acme"])
-	l.contains(step(1, dirs["acme"]), "has adopted", "nodes with other scopes need")
+	l.contains(step(1, dirs["acme"]), "has switched", "nodes with other scopes need")
 	put("initech", "older") // as a restore does that ends early
 	put("initech", "busy")
 	start("initech")

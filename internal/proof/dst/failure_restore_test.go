@@ -48,7 +48,7 @@ func TestFailure_EveryMessageSuperseded(t *testing.T) {
 		w.exporter("old", 3, -1)
 		w.write("n.c", "n.a", "n.b", "n.c", "n.a", "n.b")
 	}}, func(w *world) {
-		w.wantStop(runtime.ErrRepairRefused, "is not ahead of the fold's cursor 3")
+		w.wantStop(runtime.ErrRepairRefused, "is not ahead of the node's cursor 3")
 		w.exporter("new", 9, -1)
 		w.write("n.a")
 		w.wantConverged("restore")
@@ -117,7 +117,7 @@ func TestFailure_Restore_NoArtifactAhead(t *testing.T) {
 		w.follow()
 		w.write(unseen...)
 		w.log.EvictTo(6)
-	}}, func(w *world) { w.wantStop(runtime.ErrRepairRefused, "is not ahead of the fold's cursor 3") })
+	}}, func(w *world) { w.wantStop(runtime.ErrRepairRefused, "is not ahead of the node's cursor 3") })
 }
 
 func TestFailure_Restore_StaleArtifact(t *testing.T) {
@@ -144,7 +144,7 @@ func TestFailure_Restore_ScopeNotCovered(t *testing.T) {
 		away(w)
 		w.artifacts[0].m.Scope = scopeOf("m.")
 		w.log.EvictTo(6)
-	}}, func(w *world) { w.wantStop(runtime.ErrRepairRefused, "does not cover the fold's scope") })
+	}}, func(w *world) { w.wantStop(runtime.ErrRepairRefused, "does not cover the node's scope") })
 }
 
 // TestFailure_Restore_SourceFails: a failure that may be temporary is retried, under the old cursor.
@@ -196,7 +196,7 @@ func TestFailure_LogRewound(t *testing.T) {
 func stopsThenAdopts(w *world, match error) {
 	w.t.Helper()
 	w.wantStop(match, map[error]string{
-		runtime.ErrLogReplaced: "the bucket was re-created or restored since the fold loaded it",
+		runtime.ErrLogReplaced: "the bucket was re-created or restored since the node loaded it",
 		runtime.ErrLogRewound:  "as after a power cut of its server or a restore",
 	}[match])
 	adopts := *w.story

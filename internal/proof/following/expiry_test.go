@@ -168,7 +168,9 @@ func TestAMirrorIsNoSourceForKeptRows(t *testing.T) {
 		e.Pass(2 * time.Minute)
 		e.Routes("new")
 		mirror.Export("mirror")
-		if err := e.Node(e.TempDir(), "Route", runtime.RepairOptions{Source: e.Source()}).Fold.Err(); !errors.Is(err, runtime.ErrRepairRefused) || !strings.Contains(err.Error(), "drops the rows") {
+		keeper := e.Node(e.TempDir(), "Route", runtime.RepairOptions{Source: e.Source()})
+		if err := keeper.Fold.Err(); !errors.Is(err, runtime.ErrRepairRefused) ||
+			!strings.Contains(err.Error(), "drops evicted rows") {
 			e.Errorf("a restore from a mirror: %v", err)
 		}
 		mirror.Close()

@@ -29,9 +29,11 @@ func (e *FileError) Unwrap() error { return e.kind }
 // Hint returns advice for the operator.
 func (e *FileError) Hint() string {
 	if e.kind == store.ErrFormat {
-		return "the file is from another version or is not a store: check the path, or start with a new file, which the fold fills from the bucket"
+		return "the file is from another version or is not a store: " +
+			"check the path, or start with a new file, which the node fills from the bucket"
 	}
-	return "keep the file for inspection and start with a new one: the fold fills it from the bucket, except for values that the bucket has evicted"
+	return "keep the file for inspection and start with a new one: " +
+		"the node fills it from the bucket, except for values that the bucket has evicted"
 }
 
 func corrupt(path string, off int64, format string, args ...any) error {

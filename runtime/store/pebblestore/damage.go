@@ -34,7 +34,8 @@ func (e *DamageError) Unwrap() error { return store.ErrCorrupt }
 
 // Hint returns advice for the operator.
 func (e *DamageError) Hint() string {
-	return "check the disk; then restore an artifact, or start with an empty directory: the fold fills it from the bucket, except for values that the bucket has evicted"
+	return "check the disk; then restore an artifact, or start with an empty directory: " +
+		"the node fills it from the bucket, except for values that the bucket has evicted"
 }
 
 // carrierLine is the text of the error that Pebble joins to a corruption error to carry its details.

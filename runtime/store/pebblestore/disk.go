@@ -30,7 +30,8 @@ func (e *DiskFullError) Is(target error) bool { return target == store.ErrDiskFu
 
 // Hint returns advice for the operator.
 func (e *DiskFullError) Hint() string {
-	return "free disk space (the reserve is pebblestore.Options.MinFreeBytes); a running fold then goes on by itself; if it failed to open or stays stopped, start the process again"
+	return "free disk space (the reserve is pebblestore.Options.MinFreeBytes); " +
+		"a running node then goes on by itself; if it failed to open or stays stopped, start the process again"
 }
 
 const (

@@ -59,7 +59,7 @@ func TestAdoptLogForAFleet(t *testing.T) {
 
 	w.replace(t)
 	testkit.Eventually(t, "the node finds the log replaced", func() bool { return errors.Is(f.Err(), runtime.ErrLogReplaced) })
-	holdsAll(t, w.expect(t, 1, "adopt-log", "--fleet", dir, "-y"), "none of the fold's 3 keys")
+	holdsAll(t, w.expect(t, 1, "adopt-log", "--fleet", dir, "-y"), "none of the node's 3 keys")
 	w.put(t, "a")
 	holdsAll(t, w.expect(t, 0, "adopt-log", "--fleet", export, "--dry-run"), "removing 2 of its 3", "route.t.b", "every node", "restore-bucket")
 	holdsAll(t, w.expect(t, 2, "adopt-log", "--fleet", dir), "needs confirmation")

@@ -198,7 +198,7 @@ func TestAdoptLog(t *testing.T) {
 		restart(runtime.Options{KeepRetrying: true}, runtime.ErrLogReplaced, "b\n")
 		restart(runtime.Options{KeepRetrying: true, Repair: runtime.RepairOptions{Mode: runtime.RepairOff}}, runtime.ErrLogReplaced, "b\n")
 		holdsAll(t, abc(t).expect(t, 1, "adopt-log", path, "-y"), "did not use the permit", "--server")
-		holdsAll(t, w.expect(t, 1, "adopt-log", path, "-y"), "none of the fold's 1 key;")
+		holdsAll(t, w.expect(t, 1, "adopt-log", path, "-y"), "none of the node's 1 key;")
 		holdsAll(t, w.expect(t, 0, "adopt-log", path, "-y", "--force"), "has switched", "removing 1 of its 1")
 		testkit.Must(t, f.Status().Ready())
 	}

@@ -69,7 +69,8 @@ refuse or the check failed, 2 for a usage error, and 3 if the server is unreacha
 func (f *repairFlags) check() (o runtime.RepairOptions, err error) {
 	switch {
 	case !f.explain:
-		return o, cli.Usage("to see what it would do, add --explain, and name its store", "a fold repairs itself when it starts; this command only explains the repair")
+		return o, cli.Usage("to see what it would do, add --explain, and name its store",
+			"a node repairs itself when it starts; this command only explains the repair")
 	case f.dir == "":
 		return o, cli.Usage("name the node's store", "DIR is missing")
 	case !knownStore(f.store):

@@ -88,6 +88,10 @@ func TestBucketRecreated(t *testing.T) {
 	recreate()
 	n.await("the router stops again", 10*time.Second, stopped)
 	for _, m := range regexp.MustCompile("`(fold .*?)`").FindAllStringSubmatch(other.sh(`! fold status --timeout 1m "$STORE"`), -1) {
+		if strings.HasPrefix(m[1], "fold recover") { // this router does not join a fleet
+			other.contains(other.sh("! "+m[1]+" --yes"), "does not use fold.Join")
+			continue
+		}
 		other.sh(m[1] + " --yes")
 	}
 	other.follows()

@@ -187,7 +187,7 @@ func Example_writersPlan() {
 		log.Fatal(err)
 	}
 	fmt.Println("add", plan.Added, "change", plan.Changed, "delete", plan.Deleted)
-	_, err = plan.Apply(ctx) // returns once this node reads the changes
+	_, err = plan.Apply(ctx) // returns once reads on this node see the changes
 	fmt.Println(err)
 	// Output:
 	// add 1 change 1 delete 1

@@ -122,7 +122,8 @@ func (f *lossFleet) recover(dir string, want recovery.Outcome, flags ...string) 
 
 	wantCode := map[recovery.Outcome]int{recovery.Refused: 1, recovery.Elsewhere: 4}[want]
 	if err := json.Unmarshal([]byte(out.out), &r); err != nil || r.Outcome != want || out.code != wantCode {
-		f.t.Fatalf("got the exit code %d and %s%s, want %d and the outcome %s", out.code, out.out, out.err, wantCode, want)
+		f.t.Fatalf("got the exit code %d and %s%s, want %d and the outcome %s",
+			out.code, out.out, out.err, wantCode, want)
 	}
 	return r
 }
@@ -132,7 +133,8 @@ func (f *lossFleet) wantNext(on, want *lossNode, flags ...string) recovery.Resul
 	f.t.Helper()
 	r := f.recover(on.dir, recovery.Elsewhere, flags...)
 	if r.Next != want.name || r.Permitted {
-		f.t.Fatalf("on %s, got the next node %q and a permit %t, want %q and none", on.name, r.Next, r.Permitted, want.name)
+		f.t.Fatalf("on %s, got the next node %q and a permit %t, want %q and none",
+			on.name, r.Next, r.Permitted, want.name)
 	}
 	return r
 }
@@ -164,7 +166,9 @@ func (f *lossFleet) wantRows(nodes ...*lossNode) {
 		}
 
 		want := maps.Clone(f.rows)
-		maps.DeleteFunc(want, func(name, _ string) bool { return n.tenant != "" && !strings.HasPrefix(name, n.tenant+".") })
+		maps.DeleteFunc(want, func(name, _ string) bool {
+			return n.tenant != "" && !strings.HasPrefix(name, n.tenant+".")
+		})
 		if !maps.Equal(got, want) || n.db.Err() != nil {
 			f.t.Errorf("%s serves %v with the error %v, want %v and none", n.name, got, n.db.Err(), want)
 		}

@@ -151,7 +151,8 @@ func TestFormatOfAnAccount(t *testing.T) {
 		Fenced: true, WasKilled: true, Contact: &shares.Contact{Ago: 4, Interrupted: true},
 	}
 	releasedJSON(t, "an answer with an account", answer{Instance: "I", Account: &account},
-		`{"instance":"I","node":{"name":"","applied":"0"},"account":{"in_memory":true,"loading":true,"last_revision":1,`+
+		`{"instance":"I","node":{"name":"","applied":"0"},"account":{"in_memory":true,"loading":true,`+
+			`"last_revision":1,`+
 			`"last_written":2,"may_lack":true,"drops":true,"rejected":3,"fenced":true,"was_killed":true,`+
 			`"contact":{"ago":4,"interrupted":true}}}`)
 }

@@ -57,7 +57,8 @@ func TestBlocksReadBackAsTheSameBytes(t *testing.T) {
 		{"$table":"T","id":"b","note":%[1]s}
 		{"$table":"K","zone":%[1]s}`
 	plain := []string{
-		"\n", "\n", "\n", "\n", " ", " ", "  ", "\t", "\t", "a", "b: c", "- ", "# ", "---", "...", "%YAML 1.2", "|", `"`,
+		"\n", "\n", "\n", "\n", " ", " ", "  ", "\t", "\t", "a", "b: c",
+		"- ", "# ", "---", "...", "%YAML 1.2", "|", `"`,
 		`\`, "é", "\u00a0", "😀",
 	}
 	escaped := []string{"\r", "\r\n", "\x00", "\x1b", "\x7f", "\u0085", "\u2028", "\u202e", "\ufeff", "\uffff"}

@@ -37,7 +37,8 @@ func (f *Follower) noteWatchEnd() {
 
 // noteLoss sets Noticed if err is the first sign that the bucket was lost.
 func (e *WatchEnd) noteLoss(err error) {
-	isLost := errors.Is(err, kv.ErrBucketNotFound) || errors.Is(err, kv.ErrLogReplaced) || errors.Is(err, kv.ErrLogRewound)
+	hasChanged := errors.Is(err, kv.ErrLogReplaced) || errors.Is(err, kv.ErrLogRewound)
+	isLost := hasChanged || errors.Is(err, kv.ErrBucketNotFound)
 	if isLost && e.Noticed.IsZero() {
 		e.Noticed = time.Now()
 	}

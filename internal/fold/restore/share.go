@@ -57,7 +57,9 @@ type Tally struct {
 func (t *Tally) Writes() uint64 { return t.Add.Count + t.Change.Count + t.Delete.Count }
 
 // CompareShare compares the keys of a store's scope that are not others' with the bucket.
-func CompareShare(ctx context.Context, s store.Store, b kv.Bucket, scope kv.Scope, others shares.Region) (*Share, error) {
+func CompareShare(
+	ctx context.Context, s store.Store, b kv.Bucket, scope kv.Scope, others shares.Region,
+) (*Share, error) {
 	isOwn := func(key string) bool { return !others.Contains(key) }
 	c, err := Compare(ctx, s, b, Options{Scope: scope, Takes: isOwn, forSwitch: true})
 	if err != nil {

@@ -205,7 +205,8 @@ func operate(random *rand.Rand, h history, nodes []Node) (bucket map[string]int,
 	}
 
 	for range 200 {
-		up := slices.DeleteFunc(slices.Clone(nodes), func(Node) bool { return progress.Format != 0 && random.IntN(4) == 0 })
+		isDown := func(Node) bool { return progress.Format != 0 && random.IntN(4) == 0 }
+		up := slices.DeleteFunc(slices.Clone(nodes), isDown)
 		if len(up) == 0 {
 			continue
 		}

@@ -63,5 +63,8 @@ func (r Region) Covers(s kv.Scope) bool { return r.hasKeys && r.scope.Covers(s) 
 
 // overlap reports whether two scopes have a key in common.
 func overlap(a, b kv.Scope) bool {
-	return a.IsAll() || b.IsAll() || slices.ContainsFunc(a.List(), b.Contains) || slices.ContainsFunc(b.List(), a.Contains)
+	if a.IsAll() || b.IsAll() {
+		return true
+	}
+	return slices.ContainsFunc(a.List(), b.Contains) || slices.ContainsFunc(b.List(), a.Contains)
 }

@@ -11,6 +11,7 @@ import (
 func TestRisks(t *testing.T) {
 	own := waiting("own", "", 9)
 	hasNewLog := func(n *Node) { n.Log = newLog }
+	hasOtherLog := func(n *Node) { n.Log = 7 }
 	wrote := func(revision uint64, at int64) func(*Node) {
 		return func(n *Node) {
 			n.LastRevision = revision
@@ -40,7 +41,7 @@ func TestRisks(t *testing.T) {
 		"further with a gap":     {waiting("n", "", 10, mayLack), incomplete, []string{"n"}},
 		"as far with a gap":      {waiting("n", "", 9, mayLack), incomplete, nil},
 		"further and dropping":   {waiting("n", "", 10, drops), incomplete, []string{"n"}},
-		"of another bucket":      {waiting("n", "x.", 3, func(n *Node) { n.Log = 7 }), incomparable, []string{"own", "n"}},
+		"of another bucket":      {waiting("n", "x.", 3, hasOtherLog), incomparable, []string{"own", "n"}},
 		"from before a rewind":   {waiting("n", "x.", 20, wrote(15, 2)), incomparable, []string{"n", "own"}},
 		"the same, and wide":     {waiting("n", "", 20, wrote(2, 2)), incomparable, []string{"n", "own"}},
 		"further but long quiet": {waiting("n", "x.", 20, wrote(2, 2)), incomparable, nil},

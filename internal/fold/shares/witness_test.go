@@ -19,6 +19,7 @@ func TestContact(t *testing.T) {
 		edit(&line)
 		return line
 	}
+	behind := func(since int) Timeline { return with(func(t *Timeline) { t.BehindSince = ago(since) }) }
 	cut := func(from, to int) Timeline {
 		return with(func(t *Timeline) {
 			t.Cut = ago(from)
@@ -32,8 +33,8 @@ func TestContact(t *testing.T) {
 	}{
 		"deleted under the watch": {deleted, &Contact{Ago: 100 * time.Second}},
 		"started after the loss":  {Timeline{Noticed: ago(99)}, nil},
-		"a little behind":         {with(func(t *Timeline) { t.BehindSince = ago(101) }), &Contact{Ago: 100 * time.Second}},
-		"far behind":              {with(func(t *Timeline) { t.BehindSince = ago(200) }), nil},
+		"a little behind":         {behind(101), &Contact{Ago: 100 * time.Second}},
+		"far behind":              {behind(200), nil},
 		"an earlier reconnect":    {cut(500, 499), &Contact{Ago: 100 * time.Second}},
 		"a reconnect at the end":  {cut(103, 101), &Contact{103 * time.Second, true}},
 		"a cut after the end":     {cut(100, 99), &Contact{100 * time.Second, true}},

@@ -177,7 +177,9 @@ func (r *run) conclude(ctx context.Context, s shares.Survey) error {
 		return err
 	}
 
-	if maxAge := s.Log.Retention.MaxAge; r.result.Permitted && r.result.Plan == nil && 0 < maxAge && maxAge < agingTime {
+	maxAge := s.Log.Retention.MaxAge
+	hasOnlyWaited := r.result.Permitted && r.result.Plan == nil
+	if hasOnlyWaited && 0 < maxAge && maxAge < agingTime {
 		r.note("compare the nodes with "+command("verify", "--fleet", "--bucket", s.Log.Bucket),
 			"with a max age of %v, rows may have aged out before every node had switched", maxAge)
 	}
@@ -196,7 +198,8 @@ func (r *run) conclude(ctx context.Context, s shares.Survey) error {
 	if !r.result.Permitted && len(r.waited) == 0 {
 		if s.Young {
 			r.note("if NATS has just lost its data, run the command on a node from before that",
-				"the list of nodes is only %v old, so it may lack some that have not reconnected", s.RosterAge.Round(time.Second))
+				"the list of nodes is only %v old, so it may lack some that have not reconnected",
+				s.RosterAge.Round(time.Second))
 		}
 		r.result.Outcome = NotNeeded
 		return nil
@@ -225,7 +228,8 @@ func (r *run) noteNodes(ctx context.Context) error {
 
 	if len(further) > 0 {
 		r.note("see docs/guides/operating.md#take-rows-back-from-a-safety-copy",
-			"these nodes appear to have had later changes, which only their safety copies still have: %s", nameList(further))
+			"these nodes appear to have had later changes, which only their safety copies still have: %s",
+			nameList(further))
 	}
 	if len(unconfirmed) > 0 {
 		r.note("see docs/guides/operating.md#foldunconfirmed",

@@ -82,13 +82,15 @@ func isMirror(bucket string) Obstacle {
 }
 
 func mayNotAsk(bucket string, err error) Obstacle {
-	hint := "give the NATS user what " + command("permissions", "--role", "owner,observer", "--bucket", bucket) + " prints"
+	permissions := command("permissions", "--role", "owner,observer", "--bucket", bucket)
+	hint := "give the NATS user what " + permissions + " prints"
 	return firm("permissions", hint, "the nodes can't be asked: %v", err)
 }
 
 func notInFleet(name string, answers int) Obstacle {
 	if answers == 0 {
-		return firm("wrong_node", "check --server and the directory", "node %s does not answer on this NATS server", name)
+		return firm("wrong_node", "check --server and the directory",
+			"node %s does not answer on this NATS server", name)
 	}
 	return firm("wrong_node", "give each node a name of its own, or let an overlapping restart end",
 		"%d nodes have the name %s", answers, name)
@@ -179,7 +181,8 @@ func notFollowing(d shares.Division, lastWritten int64) Obstacle {
 	const hint = "check that the store is of this environment, start every node that still has a store, " + again +
 		"; if all of them run already, add --force"
 	return forcible("not_following", hint, "%s, so a node that is shut down may have later changes; "+
-		"this store's last write was at %s, and the nodes by revision are %s", why, stamp(lastWritten), nameList(ranking))
+		"this store's last write was at %s, and the nodes by revision are %s",
+		why, stamp(lastWritten), nameList(ranking))
 }
 
 func held(findings []ahead.Finding) Obstacle {

@@ -1,4 +1,4 @@
-// Package recovery has the steps of fold recover, which refills a lost bucket from its nodes and lets them switch to it.
+// Package recovery has the steps of fold recover, which refills a lost bucket from its nodes and lets them switch.
 //
 // A run surveys the fleet, writes the share of its own node, and asks the other owners whether theirs is back. The run
 // that finds nothing left writes one permit, and waits for the nodes. Every write is conditional, and nodes that wait

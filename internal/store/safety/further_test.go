@@ -62,7 +62,9 @@ func TestFurther(t *testing.T) {
 		"equal, and the newest row is evicted again": {
 			permit: equal, before: "a.x=1@10 a.y=1@50", after: "a.x=1@70", hasEvicted: true,
 		},
-		"equal, and the newest row is lost": {permit: equal, before: "a.x=1@10 a.y=1@50", after: "a.x=1@70", want: true},
+		"equal, and the newest row is lost": {
+			permit: equal, before: "a.x=1@10 a.y=1@50", after: "a.x=1@70", want: true,
+		},
 		"equal, and a value is the backup's": {
 			permit: equal, before: "a.x=1@10 a.y=2@50", after: "a.x=1@70 a.y=1@20", want: true,
 		},

@@ -56,6 +56,17 @@ type Tally struct {
 // Writes returns the number of writes.
 func (t *Tally) Writes() uint64 { return t.Add.Count + t.Change.Count + t.Delete.Count }
 
+// fewRewritten is how many rows writers may well repeat on their own, however few other keys they write.
+const fewRewritten = 5
+
+// SeemsWrittenBack reports whether the rows that were written again with the store's values look like those of a
+// restore, and not like the work of writers.
+func (t *Tally) SeemsWrittenBack() bool {
+	isMostOfShare := 2*t.Rewritten > t.Same+t.Add.Count+t.Change.Count
+	isMostOfWrites := t.Rewritten > fewRewritten && t.Rewritten >= uint64(len(t.Later))
+	return isMostOfShare || isMostOfWrites
+}
+
 // CompareShare compares the keys of a store's scope that are not others' with the bucket.
 func CompareShare(
 	ctx context.Context, s store.Store, b kv.Bucket, scope kv.Scope, others shares.Region,

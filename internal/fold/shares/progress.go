@@ -91,7 +91,13 @@ func (d Division) Begin(own Node, vouched Region) Progress {
 		Issued:  max(d.Log.ServerTime.UnixNano(), 0),
 		Vouched: RegionText{vouched},
 	}
-	p.Sources = slices.DeleteFunc(slices.Clone(d.Progress.Sources), d.isGone)
+	for _, e := range d.Progress.Sources {
+		inheritsKeys := func(other Entry) bool { return e.leftKeysTo(other) && d.isGone(other) }
+		if !d.isGone(e) {
+			e.Done = e.Done && !slices.ContainsFunc(d.Progress.Sources, inheritsKeys)
+			p.Sources = append(p.Sources, e)
+		}
+	}
 
 	for _, n := range d.Owners() {
 		p.entry(n)
@@ -120,6 +126,20 @@ func (p *Progress) entry(n Node) *Entry {
 // isGone reports whether the entry's share is still to be written, and no running node has its changes.
 func (d Division) isGone(e Entry) bool {
 	return !e.isDone(d.Log) && !d.reached(e.Applied).Covers(e.Scope.Scope)
+}
+
+// leftKeysTo reports whether the entry's node has left some keys of its scope to another's.
+func (e Entry) leftKeysTo(other Entry) bool {
+	return e.Applied < other.Applied && overlap(e.Scope.Scope, other.Scope.Scope)
+}
+
+// isStranded reports whether a node that is done and gone has left keys to the gone one. Its scope counts as written,
+// so an older node would leave those keys alone.
+func (d Division) isStranded(gone Entry) bool {
+	return slices.ContainsFunc(d.Progress.Sources, func(e Entry) bool {
+		hasItsRows := func(n Node) bool { return n.Applied >= e.Applied && n.Scope.Covers(e.Scope.Scope) }
+		return e.isDone(d.Log) && e.leftKeysTo(gone) && !slices.ContainsFunc(d.sources, hasItsRows)
+	})
 }
 
 // reached returns the keys for which a source has applied a revision, or which need no source any more.

@@ -12,7 +12,8 @@ type Risks struct {
 	// Missing and Undecided may be further than the sources.
 	Missing, Undecided []Node
 	// Gone names the sources of an earlier run that have not done their part, and no longer wait.
-	Gone []string
+	// Stranded names those of them whose keys no running node would write in their place.
+	Gone, Stranded []string
 	// Unwritable have changes that no source has, but they are in memory or have not finished their first load.
 	Unwritable []Node
 	// Incomplete are owners that may lack rows, or have rows that were deleted.
@@ -39,6 +40,9 @@ func (d Division) Risks() Risks {
 	for _, e := range d.Progress.Sources {
 		if d.isGone(e) {
 			r.Gone = append(r.Gone, e.Node)
+		}
+		if d.isGone(e) && d.isStranded(e) {
+			r.Stranded = append(r.Stranded, e.Node)
 		}
 	}
 	for _, n := range d.Owners() {

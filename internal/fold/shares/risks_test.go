@@ -80,6 +80,24 @@ func TestASourceOfAnEarlierRunCountsAlthoughItIsGone(t *testing.T) {
 	}
 }
 
+func TestTheKeysOfAGoneSourcePassOnlyToANodeThatWouldWriteThem(t *testing.T) {
+	narrow, wide, older := waiting("narrow", "x.", 9), waiting("wide", "", 5), waiting("older", "", 3)
+	progress := Divide(surveyOf(narrow, wide), Progress{}).Begin(wide, Region{})
+	progress.Finish(wide, 0)
+
+	if got := Divide(surveyOf(older), progress).Risks().Stranded; !slices.Equal(got, []string{"narrow"}) {
+		t.Errorf("without the wide node, got the nodes %q as stranded, want narrow", got)
+	}
+
+	d := Divide(surveyOf(wide, older), progress)
+	if got := d.Risks().Stranded; len(got) > 0 {
+		t.Errorf("with the wide node, got the nodes %q as stranded, want none", got)
+	}
+	if Divide(d.Survey, d.Begin(wide, Region{})).IsDone(wide) {
+		t.Error("the wide node counts as done although its share has grown, want not done")
+	}
+}
+
 func TestANodeThatStartsAfterAnOlderOneHasWrittenIsLate(t *testing.T) {
 	stale := waiting("stale", "x.", 5)
 	progress := Divide(surveyOf(stale), Progress{}).Begin(stale, Region{})

@@ -137,13 +137,16 @@ func (r *run) rowObstacles(ctx context.Context, share *restore.Share) (all []Obs
 		all = append(all, noRoom(share.Log, need))
 	}
 
-	// Writers also repeat a few values, and return to earlier ones. An earlier run that knew of this node has used no
-	// older store for its keys.
-	wasWrittenBack := 2*share.Rewritten > share.Same+share.Add.Count+share.Change.Count
-	if wasWrittenBack && len(share.Later) > 0 && !r.division.Progress.Knows(r.own) {
+	// An earlier run that knew of this node has used no older store for its keys.
+	if share.Rewritten > 0 && len(share.Later) > 0 && !r.division.Progress.Knows(r.own) {
 		outdated, _ := share.Outdated(ctx, share.Later) // without a journal, there is no sign of that
-		if len(outdated) > 0 {
+		switch {
+		case len(outdated) == 0:
+		case share.SeemsWrittenBack():
 			all = append(all, olderValues(outdated))
+		default:
+			r.note("unless your writers have set them back, "+wrongNode,
+				"keys that stay as they are have values that this node had replaced: %s", keyList(keysOf(outdated)))
 		}
 	}
 

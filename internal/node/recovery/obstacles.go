@@ -151,8 +151,13 @@ func fleetObstacles(r shares.Risks, bucket string) (all []Obstacle) {
 	add(shares.Names(r.Missing), "missing_nodes", "these nodes are missing, and may have later changes",
 		"start them, or remove those that are gone for good with "+
 			command("fleet", "forget", "--bucket", bucket, "--missing")+", "+again)
-	add(r.Gone, "missing_nodes", "an earlier run found later changes on these nodes, which no longer wait",
-		"start them, "+again)
+	const gone = "an earlier run found later changes on these nodes, which no longer wait"
+	if len(r.Stranded) > 0 {
+		all = append(all, firm("missing_nodes", "start them, "+again+"; if they are gone for good, "+separateSteps,
+			"%s: %s", gone, nameList(r.Stranded)))
+	} else {
+		add(r.Gone, "missing_nodes", gone, "start them, "+again)
+	}
 	add(shares.Names(r.Undecided), "undecided_nodes",
 		"these nodes have neither noticed the loss nor caught up, and may have later changes",
 		"see `fold status DIR` on each, "+again)

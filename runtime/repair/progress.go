@@ -16,7 +16,7 @@ const (
 	stageAsking    = "waiting for a peer to export a usable artifact"
 	stageFetching  = "fetching an artifact"
 	stageComparing = "comparing"
-	stageWaiting   = "waiting for the node"
+	stageWaiting   = "waiting for the fold"
 	stageFolding   = "folding changes"
 )
 

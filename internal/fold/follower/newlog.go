@@ -144,9 +144,9 @@ func (f *Follower) ExplainLostBucket(err error) error {
 			"they replace the node's; or, if the program passes CreateBucket, restart it to start afresh"}
 	}
 	dir := shell.Path(f.cfg.Store.Info().Path)
-	return &lostBucketError{err, what + "if they are not needed, as after a development server was wiped, stop the " +
-		"program and run `mv " + dir + " " + dir + ".old-$(date +%s)`; to keep them, restore the bucket, or create " +
-		"it with fold bucket create and follow the next hint"}
+	return &lostBucketError{err, what + "to keep them, restore the bucket or create it with its earlier settings, " +
+		"and then use fold recover; if they are not needed, as after a development server was wiped, stop the " +
+		"program and run `mv " + dir + " " + dir + ".old-$(date +%s)`"}
 }
 
 // creatingBucket calls use. If the bucket is gone and the fold may create it, it does so and calls use again.

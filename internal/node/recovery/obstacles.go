@@ -69,8 +69,9 @@ const (
 // The obstacles of the setting.
 
 func notRunning(path string) Obstacle {
-	return firm("not_running", "start its node, "+again+"; for an export or a safety copy, "+separateSteps,
-		"no running node has %s open", path)
+	hint := "start its node, " + again + "; if the bucket was recovered from a newer store, run " +
+		command("adopt-log", path) + " instead; for an export or a safety copy, " + separateSteps
+	return firm("not_running", hint, "no running node has %s open", path)
 }
 
 func noJoin() Obstacle {
@@ -204,7 +205,7 @@ func held(findings []ahead.Finding) Obstacle {
 // The obstacles of the rows.
 
 func restored() Obstacle {
-	const hint = "to write the lost changes back, add --write-back; to keep the earlier state, see " +
+	const hint = "to write the lost changes back, add --write-back --yes; to keep the earlier state, see " +
 		guide + "#roll-back-on-purpose"
 	return firm("restored", hint,
 		"the bucket is back at an earlier state, and if somebody has restored that on purpose, this would undo it")

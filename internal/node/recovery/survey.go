@@ -84,6 +84,9 @@ func (r *run) surveyWhenSettled(ctx context.Context, isLost bool) error {
 			}
 			return r.divide(ctx, s, isLost)
 		}
+		if s.Young && !s.KeptRoster() {
+			r.Operator.Step("waiting up to half a minute for all nodes to enter the new list of nodes")
+		}
 		if err := backoff.Sleep(ctx, surveyPause); err != nil {
 			return err
 		}

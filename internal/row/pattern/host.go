@@ -23,12 +23,15 @@ func (e hostCharError) Error() string {
 	return "not a host pattern: a name can't contain " + strconv.QuoteRune(rune(e)) + "; " + hostAdvice
 }
 
+func (hostCharError) Is(target error) bool { return target == errHost }
+
 // explainHost returns the error for an invalid pattern, which names its first bad character if it has one. It is for
 // keys only: the field of an index may be a secret.
 func explainHost(pattern string) error {
 	name := strings.TrimPrefix(pattern, "*.")
-	if strings.HasPrefix(name, "[") || strings.Count(name, ":") > 1 && !strings.Contains(name, "/") {
-		return errHost // it is meant as an IPv6 address
+	isBareIPv6 := strings.Count(name, ":") > 1 && !strings.Contains(name, "/")
+	if strings.HasPrefix(name, "[") || isBareIPv6 {
+		return errHost
 	}
 	for _, r := range name {
 		isBadASCII := r < utf8.RuneSelf && r != '.' && inLabel[r] == 0

@@ -29,3 +29,13 @@ func TestGetAndEditPrintLinesAsABlock(t *testing.T) {
 	undo := testkit.Value(os.ReadFile(filepath.Join(w.dir, "undo.yaml")))
 	holdsAll(t, string(undo), `node_id: "first\n\u0009two\n"`)
 }
+
+func TestAnEditorThatTrimsLinesChangesNoOtherField(t *testing.T) {
+	w := newApplyWorld(t)
+	w.file("rows.yaml", `Route: [{tenant: t, domain: a, node_id: "one  \ntwo\n"}]`)
+	w.expect("apply -f DIR/rows.yaml --yes", cli.ExitOK)
+
+	env := map[string]string{"EDITOR": "sed -i.bak 's/ *$//'", "TMPDIR": w.dir}
+	run(t, env, "edit", "Route", "tenant=t", "domain=a", "--schema", w.dir+"/proto", "--server", w.srv.URL())
+	w.expect("get Route -o jsonl", cli.ExitOK, `"one  \ntwo\n"`)
+}

@@ -60,11 +60,11 @@ func (t *Tally) Writes() uint64 { return t.Add.Count + t.Change.Count + t.Delete
 const fewRewritten = 5
 
 // SeemsWrittenBack reports whether the rows that were written again with the store's values look like those of a
-// restore, and not like the work of writers.
-func (t *Tally) SeemsWrittenBack() bool {
+// restore, and not like the work of writers. In a bucket from a backup, a restore writes only a few rows.
+func (t *Tally) SeemsWrittenBack(fromBackup bool) bool {
 	isMostOfShare := 2*t.Rewritten > t.Same+t.Add.Count+t.Change.Count
 	isMostOfWrites := t.Rewritten > fewRewritten && t.Rewritten >= uint64(len(t.Later))
-	return isMostOfShare || isMostOfWrites
+	return isMostOfShare || (fromBackup && isMostOfWrites)
 }
 
 // CompareShare compares the keys of a store's scope that are not others' with the bucket.

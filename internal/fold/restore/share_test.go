@@ -12,8 +12,13 @@ func TestSeemsWrittenBack(t *testing.T) {
 		"a few writes":        {Tally{Same: 3, Rewritten: 3, Add: Keys{Count: 96}, Later: make([]string, 1)}, false},
 		"busy writers":        {Tally{Same: 100, Rewritten: 20, Later: make([]string, 50)}, false},
 	} {
-		if got := c.tally.SeemsWrittenBack(); got != c.want {
+		if got := c.tally.SeemsWrittenBack(true); got != c.want {
 			t.Errorf("%s: got %t, want %t", name, got, c.want)
 		}
+	}
+
+	agents := Tally{Same: 6, Rewritten: 6, Add: Keys{Count: 1000}, Later: make([]string, 1)}
+	if agents.SeemsWrittenBack(false) {
+		t.Error("six repeated rows in a re-created bucket count as a restore, want them taken for writers'")
 	}
 }

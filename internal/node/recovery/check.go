@@ -138,11 +138,12 @@ func (r *run) rowObstacles(ctx context.Context, share *restore.Share) (all []Obs
 	}
 
 	// An earlier run that knew of this node has used no older store for its keys.
-	if share.Rewritten > 0 && len(share.Later) > 0 && !r.division.Progress.Knows(r.own) {
+	mayBeWrittenBack := share.Rewritten > 0 || r.result.Plan.Restored
+	if mayBeWrittenBack && len(share.Later) > 0 && !r.division.Progress.Knows(r.own) {
 		outdated, _ := share.Outdated(ctx, share.Later) // without a journal, there is no sign of that
 		switch {
 		case len(outdated) == 0:
-		case share.SeemsWrittenBack():
+		case share.SeemsWrittenBack(r.result.Plan.Restored):
 			all = append(all, olderValues(outdated))
 		default:
 			r.note("unless your writers have set them back, "+wrongNode,

@@ -43,6 +43,9 @@ func TestSettlingIsAMassDeleteOnlyOnANodeThatExistedThen(t *testing.T) {
 		e.Routes("kept")
 		old, young := e.Node(old.Dir, "Route", o), e.Node(e.TempDir(), "Route", o)
 		restarted := e.Node(e.TempDir(), "Route", o)
+		// A node stores its doubt about the first load with the first commit after it has caught up.
+		e.Pass(time.Second)
+		e.Routes("kept")
 		for range 2 {
 			e.Pass(30 * time.Second)
 			restarted.Close()

@@ -103,5 +103,12 @@ func (d Division) Released(vouched Region) Region {
 			released = released.With(n.Scope)
 		}
 	}
+
+	// The permit replaces the record. Otherwise an older node would inherit the keys of one that is done and gone.
+	for _, e := range d.Progress.Sources {
+		if e.isDone(d.Log) && vouched.Covers(e.Scope.Scope) {
+			released = released.With(e.Scope.Scope)
+		}
+	}
 	return released
 }

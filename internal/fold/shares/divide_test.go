@@ -130,6 +130,24 @@ func TestReleasedLeavesOutTheScopesWithoutAWitness(t *testing.T) {
 	}
 }
 
+func TestReleasedHasTheScopeOfANodeThatIsDoneAndGone(t *testing.T) {
+	gone := waiting("x", "x.", 9, witness)
+	last := waiting("y", "y.", 9, witness)
+	before := Divide(surveyOf(gone, last), Progress{})
+	progress := before.Begin(gone, before.Vouched())
+
+	d := Divide(surveyOf(last), progress)
+	if got := d.Released(d.Vouched()); got.Covers(gone.Scope) {
+		t.Errorf("got the scope %q before x is done, want y. alone", got.String())
+	}
+
+	progress.Finish(gone, 0)
+	d = Divide(surveyOf(last), progress)
+	if got := d.Released(d.Vouched()); !got.Covers(gone.Scope) || !got.Covers(last.Scope) {
+		t.Errorf("got the scope %q, want x. and y.", got.String())
+	}
+}
+
 // history is a sequence of writes. That at index i has the revision i+1, and a delete has the value 0.
 type history []struct {
 	key   string

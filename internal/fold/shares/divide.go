@@ -104,6 +104,10 @@ func (d Division) Released(vouched Region) Region {
 		}
 	}
 
+	if MayHaveEvicted(d.Log) { // only a running node can tell whether its share is still there
+		return released
+	}
+
 	// The permit replaces the record. Otherwise an older node would inherit the keys of one that is done and gone.
 	for _, e := range d.Progress.Sources {
 		if e.isDone(d.Log) && vouched.Covers(e.Scope.Scope) {

@@ -146,6 +146,14 @@ func TestReleasedHasTheScopeOfANodeThatIsDoneAndGone(t *testing.T) {
 	if got := d.Released(d.Vouched()); !got.Covers(gone.Scope) || !got.Covers(last.Scope) {
 		t.Errorf("got the scope %q, want x. and y.", got.String())
 	}
+
+	d.Log.First = 2
+	d.Log.Retention.MaxAge = time.Minute
+	d.Log.Created = time.Unix(1, 0)
+	d.Log.ServerTime = d.Log.Created.Add(time.Hour)
+	if got := d.Released(d.Vouched()); got.Covers(gone.Scope) {
+		t.Errorf("got the scope %q on a bucket that may have evicted the rows of x, want y. alone", got.String())
+	}
 }
 
 // history is a sequence of writes. That at index i has the revision i+1, and a delete has the value 0.

@@ -8,7 +8,7 @@ import (
 	"github.com/typedfold/fold/internal/cli/spell"
 )
 
-// EscapeLines is spell.Escape that keeps tabs and newlines.
+// EscapeLines escapes invalid UTF-8 and all control characters except tabs and newlines.
 func EscapeLines(text string) string { return spell.Escape(text, "\t\n") }
 
 // EscapeJSON escapes the control characters that encoding/json leaves in strings. The value stays the same.
@@ -28,7 +28,7 @@ func EscapeJSON(text string) string {
 	return b.String()
 }
 
-// Quote is spell.Quote.
+// Quote calls [spell.Quote].
 func Quote(text string) string { return spell.Quote(text) }
 
 // Cell escapes text for one cell of a table.

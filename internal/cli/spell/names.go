@@ -70,5 +70,9 @@ func oneSlipApart(a, b string) bool {
 	if len(a) != len(b) {
 		return a[1:] == b
 	}
-	return len(a) <= 1 || a[1:] == b[1:] || a[0] == b[1] && a[1] == b[0] && a[2:] == b[2:]
+	if len(a) <= 1 || a[1:] == b[1:] {
+		return true
+	}
+	areSwapped := a[0] == b[1] && a[1] == b[0]
+	return areSwapped && a[2:] == b[2:]
 }

@@ -12,7 +12,9 @@ import (
 // IsControl reports whether a terminal would act on c: a control character, a line separator, or an override of
 // the text's direction.
 func IsControl(c rune) bool {
-	return unicode.IsControl(c) || c >= '\u2028' && c <= '\u202e' || c >= '\u2066' && c <= '\u2069'
+	isSeparatorOrOverride := c >= '\u2028' && c <= '\u202e'
+	isIsolate := c >= '\u2066' && c <= '\u2069'
+	return unicode.IsControl(c) || isSeparatorOrOverride || isIsolate
 }
 
 // Escape replaces invalid UTF-8 and the control characters that are not in keep with Go escapes.
@@ -20,7 +22,9 @@ func Escape(text, keep string) string {
 	var b strings.Builder
 	for text != "" {
 		c, n := utf8.DecodeRuneInString(text)
-		if c == utf8.RuneError && n == 1 || IsControl(c) && !strings.ContainsRune(keep, c) {
+		isInvalid := c == utf8.RuneError && n == 1
+		isUnwanted := IsControl(c) && !strings.ContainsRune(keep, c)
+		if isInvalid || isUnwanted {
 			b.WriteString(strings.Trim(strconv.Quote(text[:n]), `"`))
 		} else {
 			b.WriteString(text[:n])

@@ -24,9 +24,9 @@ type Key struct {
 	// that it has missed begin, so that Own vouches for none of the earlier ones.
 	Own      layout.Received
 	KnowsGap bool
-	// Passed is what the store has received or skipped, as from layout.ReadPassed.
+	// Passed is what the store has received or skipped, as layout.ReadPassed returns it.
 	Passed layout.Received
-	// Peer is the same for the peer, or nil if it runs a release that does not tell.
+	// Peer is what the peer has received or skipped. It is nil if the peer's release does not report that.
 	Peer *layout.Received
 }
 

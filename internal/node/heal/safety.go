@@ -49,7 +49,12 @@ func (p Permit) seenFrom(scope kv.Scope, own layout.Facts) safety.Permit {
 	case stores.cover(scope, lastChange):
 		return safety.Permit{Written: max(p.StoreWritten, lastWritten+1)}
 	case stores.cover(scope, 0):
-		return safety.Permit{Written: min(cmp.Or(p.StoreWritten, lastWritten), lastWritten-1), Lacked: stores.lack}
+		isAsFarInPart := func(s scopedCursor) bool { return scope.Covers(s.scope) && s.revision >= lastChange }
+		return safety.Permit{
+			Written:     min(cmp.Or(p.StoreWritten, lastWritten), lastWritten-1),
+			Lacked:      stores.lack,
+			AsFarInPart: slices.ContainsFunc(stores, isAsFarInPart),
+		}
 	case err == nil && checked.Covers(scope):
 		return safety.Permit{Written: p.StoreWritten}
 	}

@@ -33,6 +33,7 @@ func TestWhatAPermitSaysAboutANodesScope(t *testing.T) {
 		"as far as the wide store":   {listing, all, 1, 10, 300, false},
 		"further than the wide one":  {listing, all, 1, 11, 109, true},
 		"further than all":           {listing, "a.", 1, 40, 300, true},
+		"behind only another tenant": {listing, "b.", 1, 25, 249, true},
 		"of another log":             {listing, "b.", 2, 25, 300, false},
 	} {
 		last := kv.Sample{Revision: c.cursor, UnixNano: 10 * int64(c.cursor)}
@@ -45,6 +46,9 @@ func TestWhatAPermitSaysAboutANodesScope(t *testing.T) {
 		if isListed := got.Lacked != nil; got.Written != c.wantWritten || isListed != c.wantListed {
 			t.Errorf("%s: got the time %d and a list %t, want %d and %t",
 				name, got.Written, isListed, c.wantWritten, c.wantListed)
+		}
+		if want := c.wantListed && c.cursor <= 30 && c.scope != "b."; got.AsFarInPart != want {
+			t.Errorf("%s: got %t for a narrower store that is as far, want %t", name, got.AsFarInPart, want)
 		}
 	}
 

@@ -31,6 +31,9 @@ type Permit struct {
 	// Lacked, if it is set, reports whether the store that a key was written back from lacked a message. Otherwise
 	// only the store of Written is known, and further ones may have been written back too.
 	Lacked func(key string, at protocol.Moment) bool
+	// AsFarInPart is true if a store of a part of the node's scope was as far as the node. The stores of the other
+	// parts may then have lower cursors only because their keys were quiet.
+	AsFarInPart bool
 	// Past has the node's changes for which Lacks is true.
 	Past Past
 }
@@ -134,7 +137,10 @@ func (e *evidence) addNew(key string, now *store.Record) {
 	case e.precedes(now.UnixNano, e.head.UnixNano):
 		wasReceived := now.Version.Seq() > e.missedTo
 		e.wentBack = e.wentBack || wasReceived
-	case e.Lacks(key, e.head):
+	case !e.Lacks(key, e.head):
+	case e.AsFarInPart: // a writer may have created the row, so only the journal can show an undone delete
+		e.addReplaced(key, now, 0)
+	default:
 		e.addReplaced(key, now, e.Written+1) // a delete leaves no time, so any row that has stayed may be newer
 	}
 }

@@ -41,6 +41,10 @@ func TestFurther(t *testing.T) {
 	journaled := Permit{Written: 20, Past: journalOf(t, "a.x=old@10")}
 	listed := journaled
 	listed.Lacked = func(key string, at protocol.Moment) bool { return key[0] == 'a' && at.Revision > 20 }
+	isNew := Permit{Written: 20, Lacked: listed.Lacked} // its journal is empty
+	newAndAsFar, listedAndAsFar := isNew, listed
+	newAndAsFar.AsFarInPart = true
+	listedAndAsFar.AsFarInPart = true
 
 	for name, c := range map[string]struct {
 		permit        Permit
@@ -103,6 +107,12 @@ func TestFurther(t *testing.T) {
 		},
 
 		"listed, and a row is lost": {permit: listed, before: "a.y=1@30 a.z=1@50", after: "a.z=1@70", want: true},
+
+		"further than all stores, and a row is added": {permit: isNew, after: "a.x=1@70", want: true},
+		"as far as one store, and a row is added":     {permit: newAndAsFar, after: "a.x=1@70"},
+		"as far as one store, and a row is lost":      {permit: newAndAsFar, before: "a.y=1@30", want: true},
+		"as far as one store, and a delete is undone": {permit: listedAndAsFar, after: "a.x=old@70", want: true},
+
 		"listed, and further only than another tenant": {
 			permit: listed, before: "b.x=1@30 b.y=1@50", after: "b.x=2@70",
 		},

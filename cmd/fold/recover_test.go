@@ -134,6 +134,55 @@ func TestRecoverFinishesWithoutASourceThatIsDone(t *testing.T) {
 	f.wantRows(stale)
 }
 
+// The permit leaves out the scope of a node that is gone, since the bucket may have evicted its rows.
+func TestRecoverLeavesTheKeysOfAGoneSourceAloneAfterThePermit(t *testing.T) {
+	testkit.Long(t)
+	f := ordinaryFleet(t)
+	stale, a, b := f.add("stale", "a"), f.add("a", "a"), f.add("b", "b")
+	f.stop(stale)
+	f.change("a")
+	f.catchUp(a, b)
+	f.config.MaxBytes = 1 << 20
+	f.config.DiscardOld = true
+	f.recreate()
+	f.set("later", "b.1", "b.1")
+
+	f.wantNext(a, b)
+	f.stop(a)
+	f.recover(b.dir, recovery.Recovered)
+
+	f.start(stale)
+	if r := f.recover(stale.dir, recovery.Recovered); r.Written > 0 {
+		t.Errorf("the older node has written %d changes, want none", r.Written)
+	}
+	f.wantRows(stale, b)
+}
+
+func TestRecoverNoticesThatASecondRestoreHasUndoneAShare(t *testing.T) {
+	testkit.Long(t)
+	disk := t.TempDir()
+	f := newLossFleet(t, natskv.BucketConfig{}, natstest.Options{StoreDir: disk})
+	f.set("old", "a.1", "a.2", "a.3", "b.1", "b.2", "b.3")
+	restore := f.copyFiles(disk)
+	a, b := f.add("a", "a"), f.add("b", "b")
+	f.change("a")
+	f.change("b")
+	f.catchUp(a, b)
+	restore()
+
+	f.wantNext(a, b, "--write-back", "--force")
+	f.stop(a)
+	restore()
+	f.set("later", "c.1", "c.2", "c.3", "c.4")
+
+	obstacles := f.recover(b.dir, recovery.Refused, "--write-back").Obstacles
+	holdsAll(t, obstacles[0].Text, "which no longer wait: a")
+	f.start(a)
+	f.wantNext(b, a, "--write-back", "--force")
+	f.recover(a.dir, recovery.Recovered, "--write-back")
+	f.wantRows(a, b)
+}
+
 func TestRecoverTellsWritersFromAnOlderStore(t *testing.T) {
 	testkit.Long(t)
 	f := ordinaryFleet(t)

@@ -3,6 +3,8 @@ package main
 import (
 	"encoding/json"
 	"maps"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -106,6 +108,21 @@ func (f *lossFleet) backUp() (restore func()) {
 		testkit.Must(f.t, f.js.DeleteKeyValue(testkit.Context(f.t), "test"))
 		backup.Restore(f.t, f.js.Conn())
 	}
+}
+
+// copyFiles is like backUp, but copies the stream's files on the server's disk. The bucket keeps its creation time.
+func (f *lossFleet) copyFiles(disk string) (restore func()) {
+	replace := func(to, from string) {
+		f.srv.Stop()
+		testkit.Must(f.t, os.RemoveAll(to))
+		testkit.Must(f.t, os.CopyFS(to, os.DirFS(from)))
+		testkit.Must(f.t, f.srv.Restart())
+		testkit.Retry(f.t, func() error { return f.js.Conn().Flush() })
+	}
+
+	stream, backup := filepath.Join(disk, "jetstream", "$G", "streams", "KV_test"), f.t.TempDir()
+	replace(backup, stream)
+	return func() { replace(stream, backup) }
 }
 
 // evict removes all messages, as a limit would.

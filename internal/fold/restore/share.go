@@ -12,7 +12,7 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// MaxExamples is how many keys of a kind a Share has at most.
+// MaxExamples limits the length of Keys.Examples.
 const MaxExamples = 5
 
 // Keys counts some keys, and has the first few.
@@ -169,9 +169,6 @@ func (s *Share) WritesOutside(ctx context.Context, r shares.Region) (key string,
 	return key, err
 }
 
-// switchTime is how long the nodes may need to switch to the bucket after a comparison.
-const switchTime = 10 * time.Minute
-
 // agesOutSoon reports whether the max age may remove a message before the nodes have switched. They would then drop
 // its row, although they keep evicted ones.
 func (c *Comparison) agesOutSoon(written int64) bool {
@@ -181,7 +178,7 @@ func (c *Comparison) agesOutSoon(written int64) bool {
 	}
 
 	left := time.Unix(0, written).Add(maxAge).Sub(c.Log.ServerTime)
-	return left < min(maxAge/2, switchTime)
+	return left < shares.Lifetime(maxAge)
 }
 
 // Refusal returns the reason and the hint of an error which says that a store can't be the source of a restore. It

@@ -46,3 +46,10 @@ func MayHaveEvicted(log kv.LogInfo) bool {
 	discards := log.MaxBytes > 0 || log.MaxMessages > 0
 	return log.First > 1 && (isOlder || discards)
 }
+
+// switchTime is how long the nodes may need to switch to the bucket after a comparison.
+const switchTime = 10 * time.Minute
+
+// Lifetime returns how long the rows of a share last at least, once it is written. A run writes those again that a max
+// age would evict sooner.
+func Lifetime(maxAge time.Duration) time.Duration { return min(maxAge/2, switchTime) }

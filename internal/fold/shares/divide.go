@@ -23,13 +23,12 @@ func Divide(s Survey, p Progress) Division {
 	return d
 }
 
-// outranks reports whether a is a better source than b for the keys that both have. If neither is, either may write.
-func (d Division) outranks(a, b Node) bool {
-	if a.Applied != b.Applied {
-		return a.Applied > b.Applied
-	}
-	return !d.incomplete[a.Instance] && d.incomplete[b.Instance]
+// entryOf describes a source as the record does.
+func (d Division) entryOf(n Node) Entry {
+	return Entry{Node: n.Name, Scope: ScopeText{n.Scope}, Applied: n.Applied, Incomplete: d.incomplete[n.Instance]}
 }
+
+func (d Division) outranks(a, b Node) bool { return d.entryOf(a).outranks(d.entryOf(b)) }
 
 // Others returns the keys that n must leave alone. The rest of its scope is its share.
 func (d Division) Others(n Node) Region {
@@ -40,7 +39,7 @@ func (d Division) Others(n Node) Region {
 		}
 	}
 	for _, e := range d.Progress.Sources { // a node that has done its part may be gone
-		if e.isDone(d.Log) && e.Applied > n.Applied {
+		if e.isDone(d.Log) && e.outranks(d.entryOf(n)) {
 			others = others.With(e.Scope.Scope)
 		}
 	}
@@ -108,7 +107,7 @@ func (d Division) Released(vouched Region) Region {
 		return released
 	}
 
-	// The permit replaces the record. Otherwise an older node would inherit the keys of one that is done and gone.
+	// An older node of these keys can then switch when it starts, without another run.
 	for _, e := range d.Progress.Sources {
 		if e.isDone(d.Log) && vouched.Covers(e.Scope.Scope) {
 			released = released.With(e.Scope.Scope)

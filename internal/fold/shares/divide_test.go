@@ -42,6 +42,13 @@ func surveyOf(nodes ...Node) Survey {
 	return Survey{Nodes: nodes, Log: log, RosterAge: time.Hour}
 }
 
+// logAt returns the log of surveyOf with another last revision.
+func logAt(last uint64) kv.LogInfo {
+	log := surveyOf().Log
+	log.Last = last
+	return log
+}
+
 func regionOf(scope string) Region { return testkit.Value(ParseRegion(scope)) }
 
 func wantNames(t *testing.T, what string, nodes []Node, want ...string) {
@@ -115,7 +122,7 @@ func TestAnEquallyFarNodeThatOutranksTheOwnOneRemains(t *testing.T) {
 	own, tenant := waiting("own", "", 9, mayLack), waiting("tenant", "x.", 9)
 	s := surveyOf(own, tenant)
 	progress := Divide(s, Progress{}).Begin(own, Region{})
-	progress.Finish(own, 0)
+	progress.Finish(own, logAt(0))
 
 	d := Divide(s, progress)
 	if claims := d.Remaining(own); len(claims) != 1 || d.IsDone(tenant) {
@@ -141,7 +148,7 @@ func TestReleasedHasTheScopeOfANodeThatIsDoneAndGone(t *testing.T) {
 		t.Errorf("got the scope %q before x is done, want y. alone", got.String())
 	}
 
-	progress.Finish(gone, 0)
+	progress.Finish(gone, logAt(0))
 	d = Divide(surveyOf(last), progress)
 	if got := d.Released(d.Vouched()); !got.Covers(gone.Scope) || !got.Covers(last.Scope) {
 		t.Errorf("got the scope %q, want x. and y.", got.String())
@@ -252,7 +259,7 @@ func operate(random *rand.Rand, h history, nodes []Node) (bucket map[string]int,
 		if isKilled {
 			continue
 		}
-		progress.Finish(own, 0)
+		progress.Finish(own, logAt(0))
 
 		lacksRows := func(c Claim) bool { return len(missing(c)) > 0 }
 		if len(up) == len(nodes) && !slices.ContainsFunc(Divide(d.Survey, progress).Remaining(own), lacksRows) {

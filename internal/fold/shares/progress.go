@@ -2,6 +2,7 @@ package shares
 
 import (
 	"slices"
+	"time"
 
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -28,11 +29,16 @@ type Entry struct {
 	Node    string    `json:"node"`
 	Scope   ScopeText `json:"scope"`
 	Applied uint64    `json:"applied,string"`
-	// Begun is true if a run may have written some of its share.
-	Begun bool `json:"begun,omitempty"`
-	// Done is true if a run has written all of it. The bucket's last revision was then DoneAt.
-	Done   bool   `json:"done,omitempty"`
-	DoneAt uint64 `json:"done_at,string,omitempty"`
+	// Incomplete is true if the store may lack rows that another with the same cursor has.
+	Incomplete bool `json:"incomplete,omitempty"`
+	// Begun is true if a run may have written some of its share. Those writes follow the revision BegunAt.
+	Begun   bool   `json:"begun,omitempty"`
+	BegunAt uint64 `json:"begun_at,string,omitempty"`
+	// Done is true if a run has written all of it. The bucket's last revision was then DoneAt, and the server's time
+	// was DoneTime, in Unix nanoseconds.
+	Done     bool   `json:"done,omitempty"`
+	DoneAt   uint64 `json:"done_at,string,omitempty"`
+	DoneTime int64  `json:"done_time,string,omitempty"`
 }
 
 // ScopeText and RegionText are encoded as the text of a scope.
@@ -56,6 +62,21 @@ func (r *RegionText) UnmarshalText(text []byte) (err error) {
 
 // isDone reports whether the share was written, unless the bucket has lost writes again.
 func (e Entry) isDone(log kv.LogInfo) bool { return e.Done && e.DoneAt <= log.Last }
+
+// WasUndone reports whether the bucket was restored again after the share was written, although writers have passed
+// DoneAt since. The arguments describe the bucket's first message after BegunAt.
+func (e Entry) WasUndone(revision uint64, written int64) bool {
+	return e.DoneTime != 0 && revision <= e.DoneAt && written > e.DoneTime
+}
+
+// outranks reports whether e is a better source than other for the keys that both have. If neither is, either may
+// write them.
+func (e Entry) outranks(other Entry) bool {
+	if e.Applied != other.Applied {
+		return e.Applied > other.Applied
+	}
+	return !e.Incomplete && other.Incomplete
+}
 
 // includes reports whether the entry's store has all changes that n has.
 func (e Entry) includes(n Node) bool { return e.Applied >= n.Applied && e.Scope.Covers(n.Scope) }
@@ -94,23 +115,50 @@ func (d Division) Begin(own Node, vouched Region) Progress {
 	for _, e := range d.Progress.Sources {
 		inheritsKeys := func(other Entry) bool { return e.leftKeysTo(other) && d.isGone(other) }
 		if !d.isGone(e) {
-			e.Done = e.Done && !slices.ContainsFunc(d.Progress.Sources, inheritsKeys)
+			e.Done = e.isDone(d.Log) && !slices.ContainsFunc(d.Progress.Sources, inheritsKeys)
 			p.Sources = append(p.Sources, e)
 		}
 	}
 
 	for _, n := range d.Owners() {
-		p.entry(n)
+		if e := p.entry(n); e.Incomplete != d.incomplete[n.Instance] { // its share is not the same as before
+			e.Incomplete = d.incomplete[n.Instance]
+			e.Done = false
+		}
 	}
-	p.entry(own).Begun = true
+
+	if e := p.entry(own); !e.Begun || e.BegunAt > d.Log.Last {
+		e.Begun = true
+		e.BegunAt = d.Log.Last
+	}
 	return p
 }
 
-// Finish records that own has written its share, after which the bucket ended at a revision.
-func (p *Progress) Finish(own Node, last uint64) {
-	e := p.entry(own)
+// Finish records that the bucket has n's share. log is its state after the writes.
+func (p *Progress) Finish(n Node, log kv.LogInfo) {
+	e := p.entry(n)
+	if !e.Begun {
+		e.BegunAt = log.Last
+	}
 	e.Done = true
-	e.DoneAt = last
+	e.DoneAt = log.Last
+	e.DoneTime = max(log.ServerTime.UnixNano(), 0)
+}
+
+// AfterPermit returns the record of the sources that a permit for some keys leaves out. Without it, an older node that
+// starts later would inherit their shares. log is the bucket's state at the permit, with all shares.
+func (d Division) AfterPermit(released Region, log kv.LogInfo) Progress {
+	p := d.Progress
+	p.Sources = slices.Clone(p.Sources)
+	for _, n := range d.Owners() {
+		p.entry(n).Incomplete = d.incomplete[n.Instance]
+		p.Finish(n, log)
+	}
+
+	p.Sources = slices.DeleteFunc(p.Sources, func(e Entry) bool {
+		return !e.isDone(log) || released.Covers(e.Scope.Scope)
+	})
+	return p
 }
 
 // entry returns the entry for n's scope and cursor, which it adds if there is none.
@@ -125,33 +173,61 @@ func (p *Progress) entry(n Node) *Entry {
 
 // isGone reports whether the entry's share is still to be written, and no running node has its changes.
 func (d Division) isGone(e Entry) bool {
-	return !e.isDone(d.Log) && !d.reached(e.Applied).Covers(e.Scope.Scope)
+	return !e.isDone(d.Log) && !d.reached(e).Covers(e.Scope.Scope)
+}
+
+// isAged reports whether the bucket may have evicted the share of a node that is done and gone, and another node would
+// drop those rows when it switches.
+func (d Division) isAged(e Entry) bool {
+	maxAge := d.Log.Retention.MaxAge
+	age := d.Log.ServerTime.Sub(time.Unix(0, e.DoneTime))
+	mayBeEvicted := MayHaveEvicted(d.Log) && maxAge > 0 && age > Lifetime(maxAge)
+	if !e.isDone(d.Log) || !mayBeEvicted || d.Permitted.Covers(e.Scope.Scope) {
+		return false
+	}
+
+	isRunning := func(n Node) bool { return n.Name == e.Node && n.State != Missing }
+	hasItsKeys := func(n Node) bool { return overlap(n.Scope, e.Scope.Scope) }
+	return slices.ContainsFunc(d.sources, hasItsKeys) && !slices.ContainsFunc(d.Nodes, isRunning) && !d.hasRowsOf(e)
+}
+
+// hasRowsOf reports whether a source has all changes of an entry's store.
+func (d Division) hasRowsOf(e Entry) bool {
+	return slices.ContainsFunc(d.sources, func(n Node) bool {
+		return n.Applied >= e.Applied && n.Scope.Covers(e.Scope.Scope)
+	})
+}
+
+// LeavesKeysToRecord reports whether n leaves keys without a permit to a source that an earlier run has written back.
+func (d Division) LeavesKeysToRecord(n Node) bool {
+	return slices.ContainsFunc(d.Progress.Sources, func(e Entry) bool {
+		return e.isDone(d.Log) && d.entryOf(n).leftKeysTo(e) && !d.Permitted.Covers(e.Scope.Scope)
+	})
 }
 
 // leftKeysTo reports whether the entry's node has left some keys of its scope to another's.
 func (e Entry) leftKeysTo(other Entry) bool {
-	return e.Applied < other.Applied && overlap(e.Scope.Scope, other.Scope.Scope)
+	return other.outranks(e) && overlap(e.Scope.Scope, other.Scope.Scope)
 }
 
 // isStranded reports whether a node that is done and gone has left keys to the gone one. Its scope counts as written,
 // so an older node would leave those keys alone.
 func (d Division) isStranded(gone Entry) bool {
 	return slices.ContainsFunc(d.Progress.Sources, func(e Entry) bool {
-		hasItsRows := func(n Node) bool { return n.Applied >= e.Applied && n.Scope.Covers(e.Scope.Scope) }
-		return e.isDone(d.Log) && e.leftKeysTo(gone) && !slices.ContainsFunc(d.sources, hasItsRows)
+		return e.isDone(d.Log) && e.leftKeysTo(gone) && !d.hasRowsOf(e)
 	})
 }
 
-// reached returns the keys for which a source has applied a revision, or which need no source any more.
-func (d Division) reached(revision uint64) Region {
+// reached returns the keys for which a source is as far as a store, or which need no source any more.
+func (d Division) reached(store Entry) Region {
 	reached := d.Permitted
 	for _, n := range d.sources {
-		if n.Applied >= revision {
+		if n.Applied >= store.Applied {
 			reached = reached.With(n.Scope)
 		}
 	}
 	for _, e := range d.Progress.Sources {
-		if e.isDone(d.Log) && e.Applied >= revision {
+		if e.isDone(d.Log) && !store.outranks(e) {
 			reached = reached.With(e.Scope.Scope)
 		}
 	}

@@ -14,6 +14,8 @@ type Risks struct {
 	// Gone names the sources of an earlier run that have not done their part, and no longer wait.
 	// Stranded names those of them whose keys no running node would write in their place.
 	Gone, Stranded []string
+	// Aged names the sources that have done their part and are gone, and whose rows the bucket may have evicted since.
+	Aged []string
 	// Unwritable have changes that no source has, but they are in memory or have not finished their first load.
 	Unwritable []Node
 	// Incomplete are owners that may lack rows, or have rows that were deleted.
@@ -33,7 +35,8 @@ func (d Division) Risks() Risks {
 		}),
 		Unwritable: d.Where(func(n Node) bool {
 			canNotWrite := n.State == Waits && (n.InMemory || n.Loading)
-			return canNotWrite && n.LastRevision > 0 && !d.reached(n.LastRevision).Covers(n.Scope)
+			asStore := Entry{Applied: n.LastRevision, Incomplete: true}
+			return canNotWrite && n.LastRevision > 0 && !d.reached(asStore).Covers(n.Scope)
 		}),
 	}
 
@@ -43,6 +46,9 @@ func (d Division) Risks() Risks {
 		}
 		if d.isGone(e) && d.isStranded(e) {
 			r.Stranded = append(r.Stranded, e.Node)
+		}
+		if d.isAged(e) {
+			r.Aged = append(r.Aged, e.Node)
 		}
 	}
 	for _, n := range d.Owners() {

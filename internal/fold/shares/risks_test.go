@@ -65,7 +65,7 @@ func TestASourceOfAnEarlierRunCountsAlthoughItIsGone(t *testing.T) {
 		t.Errorf("after a run that was killed, got the nodes %q as gone, want narrow", got)
 	}
 
-	progress.Finish(narrow, 50)
+	progress.Finish(narrow, logAt(50))
 	second := Divide(surveyOf(wide), progress)
 	if gone, others := second.Risks().Gone, second.Others(wide).String(); len(gone) > 0 || others != "x." {
 		t.Errorf("after a whole run, got %q as gone and %q as the keys of others, want none and x.", gone, others)
@@ -74,7 +74,7 @@ func TestASourceOfAnEarlierRunCountsAlthoughItIsGone(t *testing.T) {
 		t.Errorf("got the vouched keys %q, want x.", got)
 	}
 
-	progress.Finish(narrow, 51)
+	progress.Finish(narrow, logAt(51))
 	if got := Divide(surveyOf(wide), progress).Risks().Gone; len(got) != 1 {
 		t.Errorf("after the bucket has lost that run's writes, got the nodes %q as gone, want narrow", got)
 	}
@@ -83,7 +83,7 @@ func TestASourceOfAnEarlierRunCountsAlthoughItIsGone(t *testing.T) {
 func TestTheKeysOfAGoneSourcePassOnlyToANodeThatWouldWriteThem(t *testing.T) {
 	narrow, wide, older := waiting("narrow", "x.", 9), waiting("wide", "", 5), waiting("older", "", 3)
 	progress := Divide(surveyOf(narrow, wide), Progress{}).Begin(wide, Region{})
-	progress.Finish(wide, 0)
+	progress.Finish(wide, logAt(0))
 
 	if got := Divide(surveyOf(older), progress).Risks().Stranded; !slices.Equal(got, []string{"narrow"}) {
 		t.Errorf("without the wide node, got the nodes %q as stranded, want narrow", got)

@@ -73,7 +73,7 @@ func (r *run) await(ctx context.Context) error {
 		}
 		s.Permitted = r.division.Permitted
 
-		if err := r.findLate(ctx, shares.Divide(s, shares.Progress{}), &a); err != nil {
+		if err := r.findLate(ctx, shares.Divide(s, r.division.Progress), &a); err != nil {
 			return err
 		}
 		left := r.left(s, &a)
@@ -162,7 +162,7 @@ func (r *run) findHeld(ctx context.Context, s shares.Survey, left []shares.Node)
 	if err != nil || len(holds.Held) == 0 {
 		return err
 	}
-	for _, n := range shares.Divide(s, shares.Progress{}).Owners() {
+	for _, n := range shares.Divide(s, r.division.Progress).Owners() {
 		isHeld := func(f ahead.Finding) bool { return f.Node == n.Name }
 		if n.Older && n.Name != r.own.Name && slices.ContainsFunc(holds.Held, isHeld) {
 			return r.elsewhere(n, "it differs from the bucket, and the permit is for other scopes")

@@ -159,6 +159,8 @@ func fleetObstacles(r shares.Risks, bucket string) (all []Obstacle) {
 	} else {
 		add(r.Gone, "missing_nodes", gone, "start them, "+again)
 	}
+	add(r.Aged, "missing_nodes", "these nodes are gone, and the rows that they wrote back may have aged out since",
+		"start them, "+again)
 	add(shares.Names(r.Undecided), "undecided_nodes",
 		"these nodes have neither noticed the loss nor caught up, and may have later changes",
 		"see `fold status DIR` on each, "+again)

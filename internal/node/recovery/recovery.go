@@ -195,7 +195,8 @@ func (r *run) recover(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if r.result.Permitted && share.First == "" { // the node checks the same, and then switches by itself
+	switchesByItself := r.result.Permitted && share.First == "" && !r.division.LeavesKeysToRecord(r.own)
+	if switchesByItself { // the node checks the same
 		return r.await(ctx)
 	}
 

@@ -158,11 +158,8 @@ func (r *run) divide(ctx context.Context, s shares.Survey, isLost bool) error {
 			return fmt.Errorf("read the permit: %w", err)
 		}
 
-		if progress, err = heal.ReadProgress(ctx, r.JS, r.result.Bucket); err != nil {
+		if progress, err = r.readProgress(ctx, s.Log); err != nil {
 			return err
-		}
-		if !progress.IsAbout(r.facts.Log.CreatedUnixNano, r.facts.LastMessage().UnixNano, s.Log) {
-			progress = shares.Progress{}
 		}
 	}
 	r.division = shares.Divide(s, progress)
@@ -174,6 +171,27 @@ func (r *run) divide(ctx context.Context, s shares.Survey, isLost bool) error {
 	}
 	r.own = own[0]
 	return nil
+}
+
+// readProgress returns the record of the earlier runs for this loss, as far as the bucket still has their writes.
+func (r *run) readProgress(ctx context.Context, log kv.LogInfo) (shares.Progress, error) {
+	p, err := heal.ReadProgress(ctx, r.JS, r.result.Bucket)
+	if err != nil || !p.IsAbout(r.facts.Log.CreatedUnixNano, r.facts.LastMessage().UnixNano, log) {
+		return shares.Progress{}, err
+	}
+
+	for i, e := range p.Sources {
+		if !e.Done || e.DoneAt <= e.BegunAt {
+			continue
+		}
+		switch first, err := r.Bucket.EntryFrom(ctx, e.BegunAt+1); {
+		case err == nil:
+			p.Sources[i].Done = !e.WasUndone(first.Version.Seq(), first.UnixNano)
+		case !errors.Is(err, kv.ErrKeyNotFound):
+			return p, fmt.Errorf("check the writes of an earlier run: %w", err)
+		}
+	}
+	return p, nil
 }
 
 // releasedBy returns the keys whose nodes obey a permit without a check.

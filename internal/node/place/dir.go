@@ -31,7 +31,7 @@ type Dir struct {
 // NewDir returns the directory at path. A nil fsys is the operating system's.
 func NewDir(fsys vfs.FS, path string) Dir {
 	d := Dir{cmp.Or(fsys, vfs.Default), path}
-	if abs, err := disk.Abs(path); err == nil && d.onDisk() {
+	if abs, err := disk.AbsDir(path); err == nil && d.onDisk() {
 		d.path = abs
 	}
 	return d

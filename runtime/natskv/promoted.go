@@ -34,18 +34,20 @@ func (b *Bucket) isPromoted(ctx context.Context) bool {
 		return false
 	}
 
-	hasTakenOverSubjects := kvstream.ListensTo(&now.Config, b.putPrefix+">")
-	return !hasTakenOverSubjects && !b.isOrigin(ctx, now)
+	if hasTakenOverSubjects := kvstream.ListensTo(&now.Config, b.putPrefix+">"); hasTakenOverSubjects {
+		return false
+	}
+
+	// A promotion keeps the creation time. Another stream has either replaced the mirror, or is the one at the hub, to
+	// which the client has reconnected.
+	return now.Created.Equal(b.created) || b.writesPast(ctx, now)
 }
 
-// isOrigin reports whether info describes b's origin, as it does once a client has reconnected from a site to its hub.
-func (b *Bucket) isOrigin(ctx context.Context, info *jetstream.StreamInfo) bool {
+// writesPast reports whether b's writes are known to end in another stream than the one that info describes.
+func (b *Bucket) writesPast(ctx context.Context, info *jetstream.StreamInfo) bool {
 	origin := b.origin.Load()
-	if origin == nil || info.Config.Name != b.mirrored {
+	if origin == nil || origin.probe(ctx) != nil || origin.ready(ctx) != nil {
 		return false
 	}
-	if origin.probe(ctx) != nil || origin.ready(ctx) != nil {
-		return false
-	}
-	return origin.stream.Settings.Load().Created.Equal(info.Created)
+	return origin.mirrored == "" && !origin.stream.Settings.Load().Created.Equal(info.Created)
 }

@@ -2,9 +2,12 @@ package natskv_test
 
 import (
 	"errors"
+	"fmt"
+	"net/url"
 	"strings"
 	"testing"
 
+	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
@@ -119,4 +122,82 @@ func TestAClientThatMovesFromAMirrorToItsOriginStillWrites(t *testing.T) {
 	if e, err := s.hub.Get(ctx, "k"); err != nil || string(e.Value) != "1" {
 		t.Errorf("the origin has %q, %v; want 1", e.Value, err)
 	}
+}
+
+func TestAMirrorThatIsReplacedWritesNothingToItsFormerOrigin(t *testing.T) {
+	natstest.Virtual(t, func(t *testing.T) {
+		ctx := testkit.Context(t)
+		r := newRig(t, natskv.BucketConfig{})
+		site := openMirror(t, r)
+		testkit.Must(t, r.js.DeleteStream(ctx, "KV_m"))
+		testkit.Value(r.js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "m"}))
+		testkit.Value(site.Info(ctx))
+
+		if _, err := site.Put(ctx, "k", []byte("2"), kv.PutOptions{}); !errors.Is(err, kv.ErrUnsupported) {
+			t.Errorf("Put returns %v, want ErrUnsupported", err)
+		}
+	})
+}
+
+// In these settings, the client can't recognize the hub's stream as the origin of its mirror.
+func TestAClientThatMovesToTheHubWritesWithoutKnowingItsOrigin(t *testing.T) {
+	for name, c := range map[string]struct{ mirrored, denied string }{
+		"a mirror of a mirror":    {"site", "none"},
+		"no right to ask the hub": {"hub", "$JS.hub.API.STREAM.>"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			ctx := testkit.Context(t)
+			hub := natstest.New(t, hubOptions())
+			s := newLeafSite(t, hub, natskv.BucketConfig{})
+			s.viaMirror(t)
+			edge := newEdge(t, hub, c.mirrored, c.denied)
+
+			urls := edge.URL() + "," + hub.URL()
+			nc := testkit.Value(natstest.Connect(urls, nats.UserInfo("node", "secret"), nats.DontRandomize()))
+			t.Cleanup(nc.Close)
+			b := testkit.Value(natskv.Bind(ctx, testkit.Value(jetstream.New(nc)), "b", natskv.BucketConfig{}))
+			testkit.Retry(t, func() error {
+				_, err := b.Put(ctx, "k", []byte("1"), kv.PutOptions{})
+				return err
+			})
+
+			edge.Stop()
+			testkit.Eventually(t, "the client reads the hub's stream", func() bool {
+				log, err := b.Info(ctx)
+				return err == nil && !log.Mirror
+			})
+			testkit.Value(b.Put(ctx, "k", []byte("2"), kv.PutOptions{}))
+			if e, err := s.hub.Get(ctx, "k"); err != nil || string(e.Value) != "2" {
+				t.Errorf("the hub has %q, %v; want 2", e.Value, err)
+			}
+		})
+	}
+}
+
+// newEdge starts a leaf server that mirrors bucket "b" of a domain. Its user "node" may not publish to a subject.
+func newEdge(t *testing.T, hub *natstest.Server, domain, denied string) *natstest.Server {
+	ctx := testkit.Context(t)
+	port := testkit.Value(natstest.Raw(hub).Varz(nil)).LeafNode.Port
+	edge := natstest.New(t, natstest.Options{Domain: "edge", Tune: func(o *server.Options) {
+		to := &url.URL{Scheme: "nats", Host: fmt.Sprint("127.0.0.1:", port)}
+		limited := &server.Permissions{Publish: &server.SubjectPermission{Deny: []string{denied}}}
+		o.ServerName = "edge"
+		o.LeafNode.Remotes = []*server.RemoteLeafOpts{{URLs: []*url.URL{to}}}
+		o.Users = []*server.User{{Username: "node", Password: "secret", Permissions: limited}, {Username: "admin"}}
+		o.NoAuthUser = "admin"
+	}})
+
+	admin := testkit.Value(edge.Connect())
+	t.Cleanup(admin.Close)
+	api := "$JS." + domain + ".API"
+	testkit.Retry(t, func() error {
+		_, err := admin.RequestWithContext(ctx, api+".STREAM.INFO.KV_b", nil)
+		return err
+	})
+
+	source := &jetstream.StreamSource{Name: "KV_b", External: &jetstream.ExternalStream{APIPrefix: api}}
+	config := jetstream.StreamConfig{Name: "KV_b", MaxMsgsPerSubject: 1, Mirror: source}
+	testkit.Value(testkit.Value(jetstream.New(admin)).CreateStream(ctx, config))
+	return edge
 }

@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"slices"
-	"strings"
 
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
@@ -107,9 +106,9 @@ type evidence struct {
 	newest int64
 	// unexplained is the time of the newest change that may have been undone, and that the journal does not have.
 	unexplained int64
-	// kept has, for each parent of a key, the time of the newest row that the permit's store lacked and that has
-	// stayed. Such a row shows that a further store was written back.
-	kept map[string]int64
+	// kept is the time of the newest row that the permit's store lacked and that has stayed. Such a row suggests that a
+	// further store was written back.
+	kept int64
 }
 
 // add takes a key's row before and after the adoption. One of them is nil if the key had no row then.
@@ -163,14 +162,9 @@ func (e *evidence) addKept(key string, was, now *store.Record) {
 	e.writtenBack = e.writtenBack || now.UnixNano > e.head.UnixNano
 
 	mayBeFromFurther := e.Lacked == nil && e.Lacks(key, momentOf(was))
-	if !mayBeFromFurther || e.Past.had(key, now.Value) { // an older store may have had the same value
-		return
+	if mayBeFromFurther && !e.Past.had(key, now.Value) { // an older store may have had the same value
+		e.kept = max(e.kept, was.UnixNano)
 	}
-	if e.kept == nil {
-		e.kept = map[string]int64{}
-	}
-	parent := parentOf(key)
-	e.kept[parent] = max(e.kept[parent], was.UnixNano)
 }
 
 func (e *evidence) addMissing(row missingRow) {
@@ -211,21 +205,13 @@ func (e *evidence) further(lastWritten func(key string) int64) bool {
 		return e.wentBack || lostNewestRow()
 	}
 
-	var newestKept int64
-	for _, written := range e.kept {
-		newestKept = max(newestKept, written)
-	}
-	if e.wentBack || e.undone || e.unexplained > newestKept {
+	if e.wentBack || e.undone || e.unexplained > e.kept {
 		return true
 	}
 
-	return slices.ContainsFunc(e.missing, func(row missingRow) bool {
-		mayBeDeleted := e.kept[parentOf(row.key)] > row.at.UnixNano // by the further store, whose scope had both
-		return e.Lacks(row.key, row.at) && !mayBeDeleted && isLost(row)
-	})
+	// A row that has stayed does not excuse a missing one, since a writer may have stored the same value again.
+	return slices.ContainsFunc(e.missing, func(row missingRow) bool { return e.Lacks(row.key, row.at) && isLost(row) })
 }
-
-func parentOf(key string) string { return key[:strings.LastIndexByte(key, '.')+1] }
 
 func momentOf(r *store.Record) protocol.Moment {
 	return protocol.Moment{Revision: r.Version.Seq(), UnixNano: r.UnixNano}

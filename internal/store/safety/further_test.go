@@ -94,8 +94,11 @@ func TestFurther(t *testing.T) {
 			permit: journaled, before: "a.x=new@40 a.y=1@50", after: "a.x=newer@65 a.z=1@65", marker: 65,
 		},
 		"further, and a writer sets a value back": {permit: journaled, before: "a.x=new@50", after: "a.x=old@90"},
-		"further, and a still further store deletes rows": {
-			permit: journaled, before: "a.w=1@10 a.y=1@30 a.z=1@50", after: "a.z=1@70",
+		"further, and a still further store deletes an old row": {
+			permit: journaled, before: "a.w=1@10 a.z=1@50", after: "a.z=1@70",
+		},
+		"further, and a row is lost beside one that a writer repeats": {
+			permit: journaled, before: "a.y=1@30 a.z=1@50", after: "a.z=1@65", want: true,
 		},
 
 		"no journal, and a value differs":  {permit: older, before: "a.x=2@50", after: "a.x=1@70", want: true},

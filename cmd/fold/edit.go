@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"regexp"
 	goruntime "runtime"
 	"strings"
 
@@ -106,32 +105,17 @@ func (w *editCommand) saveDraft() (path string, err error) {
 			return "", err
 		}
 	}
-	text, err := w.yamlOf(row, true)
-	if trimmedByEditors.Match(text) {
-		text, err = w.yamlOf(row, false)
-	}
-	if err != nil {
+	printer := rowtext.NewPrinter(&w.draft, rowtext.YAMLRow, w.table.Types)
+	printer.Blocks = true
+	if err := printer.Print(row); err != nil {
 		return "", err
 	}
-	w.draft.Write(text)
-
 	file, err := os.CreateTemp(w.env("TMPDIR"), "fold-edit-*.yaml")
 	if err != nil {
 		return "", err
 	}
 	_, err = file.Write(w.draft.Bytes())
 	return file.Name(), cmp.Or(err, file.Close())
-}
-
-// trimmedByEditors matches the white space that many editors remove when they save. In a block, that changes a value.
-var trimmedByEditors = regexp.MustCompile(`[ \t]\n|\n\n$`)
-
-func (w *editCommand) yamlOf(row rowtext.Row, blocks bool) ([]byte, error) {
-	var text bytes.Buffer
-	printer := rowtext.NewPrinter(&text, rowtext.YAMLRow, w.table.Types)
-	printer.Blocks = blocks
-	err := printer.Print(row)
-	return text.Bytes(), err
 }
 
 // editFile runs the editor until the file is valid or the user gives up, and writes the row.

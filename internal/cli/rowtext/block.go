@@ -10,8 +10,14 @@ import (
 
 // fitsBlock reports whether a text has several lines, and can be a literal block of YAML. A block has no escapes.
 func fitsBlock(text string) bool {
-	hasLines := strings.Contains(strings.TrimSuffix(text, "\n"), "\n") && strings.Trim(text, "\n") != ""
-	return hasLines && utf8.ValidString(text) && !strings.ContainsFunc(text, needsEscape)
+	hasLines := strings.Contains(strings.TrimSuffix(text, "\n"), "\n")
+	return hasLines && !mayBeTrimmed(text) && utf8.ValidString(text) && !strings.ContainsFunc(text, needsEscape)
+}
+
+// mayBeTrimmed reports whether a text has white space that many editors would remove from a block when they save.
+func mayBeTrimmed(text string) bool {
+	lines := text + "\n"
+	return strings.Contains(lines, " \n") || strings.Contains(lines, "\t\n") || strings.HasSuffix(text, "\n\n")
 }
 
 // needsEscape reports whether a terminal would act on c, or a reader of YAML would change or refuse it.
@@ -31,10 +37,7 @@ func appendBlock(b []byte, text string, indent int) []byte {
 	if first := strings.TrimLeft(text, "\n")[0]; first == ' ' || first == '\t' {
 		b = append(b, '2') // otherwise the first line sets the indentation
 	}
-	switch {
-	case strings.HasSuffix(text, "\n\n"):
-		b = append(b, '+')
-	case !strings.HasSuffix(text, "\n"):
+	if !strings.HasSuffix(text, "\n") {
 		b = append(b, '-')
 	}
 	b = append(b, '\n')

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"math/rand/v2"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -14,8 +15,10 @@ import (
 func TestTextsAsBlocks(t *testing.T) {
 	for text, want := range map[string]string{
 		"a\n  b\n":      "|\n  a\n    b\n",
-		"a\n\n\tb ":     "|-\n  a\n\n  \tb \n",
-		"a\n\n":         "|+\n  a\n\n",
+		"a\n\n\tb":      "|-\n  a\n\n  \tb\n",
+		"a\nb ":         `"a\nb "` + "\n",
+		"a\t\nb\n":      `"a\u0009\nb\n"` + "\n",
+		"a\n\n":         `"a\n\n"` + "\n",
 		"\n a\nb\n":     "|2\n\n   a\n  b\n",
 		"\ta\nb":        "|2-\n  \ta\n  b\n",
 		"a\u00a0!\nb\n": "|\n  a\u00a0!\n  b\n",
@@ -33,7 +36,7 @@ func TestTextsAsBlocks(t *testing.T) {
 }
 
 func TestARowWithTooManyLinesHasNoBlock(t *testing.T) {
-	row := &node{kind: mapping, kids: []node{textNode("id", "a"+strings.Repeat("\n", maxValues))}}
+	row := &node{kind: mapping, kids: []node{textNode("id", strings.Repeat("a\n", maxValues))}}
 	if got := (&Printer{Blocks: true}).appendRow(nil, row, 0); !strings.HasPrefix(string(got), `id: "a\n`) {
 		t.Errorf("the row begins with %q, want a quoted text", got[:10])
 	}
@@ -63,6 +66,7 @@ func TestBlocksReadBackAsTheSameBytes(t *testing.T) {
 	}
 	escaped := []string{"\r", "\r\n", "\x00", "\x1b", "\x7f", "\u0085", "\u2028", "\u202e", "\ufeff", "\uffff"}
 	ts, longName := newTables(t), strings.Repeat("k", maxSimpleName+1)
+	trimmed := regexp.MustCompile(`[ \t](\n|$)|\n\n$`)
 
 	for seed := range testkit.Seeds(t, 1500) {
 		random := rand.New(rand.NewPCG(seed, 0))
@@ -82,7 +86,7 @@ func TestBlocksReadBackAsTheSameBytes(t *testing.T) {
 		for range strings.Lines(text) {
 			lines++
 		}
-		wantsBlock := !hasEscape && lines > 1 && text != strings.Repeat("\n", lines)
+		wantsBlock := !hasEscape && lines > 1 && !trimmed.MatchString(text)
 		for _, f := range []Format{YAML, YAMLRow} {
 			printed := ts.printWithBlocks(t, input, f)
 			if got, err := ts.convert(printed, JSONLines); got != want || err != nil {

@@ -15,10 +15,7 @@ func (s Survey) IsRestored(oldest time.Time, written int64) bool {
 		return false
 	}
 
-	for _, n := range s.In(Waits) {
-		written = max(written, n.LastWritten)
-	}
-	hasOldMessage := !oldest.IsZero() && oldest.UnixNano() <= written
+	hasOldMessage := !oldest.IsZero() && oldest.UnixNano() <= max(written, s.LastWritten())
 
 	// Writers may have replaced all messages of a backup. But a stream that has lost its files begins again at 1.
 	isSameLog := slices.ContainsFunc(s.In(Waits), func(n Node) bool { return n.Log == s.Log.Created.UnixNano() })
@@ -43,9 +40,11 @@ func Room(log kv.LogInfo, writes, size uint64) (need uint64, fits bool) {
 func MayHaveEvicted(log kv.LogInfo) bool {
 	maxAge := log.Retention.MaxAge
 	isOlder := maxAge > 0 && log.ServerTime.Sub(log.Created) > maxAge
-	discards := log.MaxBytes > 0 || log.MaxMessages > 0
-	return log.First > 1 && (isOlder || discards)
+	return log.First > 1 && (isOlder || discards(log))
 }
+
+// discards reports whether the bucket evicts its oldest messages when it is full.
+func discards(log kv.LogInfo) bool { return log.MaxBytes > 0 || log.MaxMessages > 0 }
 
 // switchTime is how long the nodes may need to switch to the bucket after a comparison.
 const switchTime = 10 * time.Minute
@@ -53,3 +52,20 @@ const switchTime = 10 * time.Minute
 // Lifetime returns how long the rows of a share last at least, once it is written. A run writes those again that a max
 // age would evict sooner.
 func Lifetime(maxAge time.Duration) time.Duration { return min(maxAge/2, switchTime) }
+
+// keptUntil returns Entry.KeptUntil for a share that has just been written.
+func keptUntil(log kv.LogInfo) int64 {
+	maxAge := log.Retention.MaxAge
+	switch {
+	case discards(log):
+		return max(log.ServerTime.UnixNano(), 1)
+	case maxAge <= 0:
+		return 0
+	}
+
+	until := log.ServerTime.Add(Lifetime(maxAge))
+	if firstEviction := log.Began.Add(maxAge); firstEviction.After(until) {
+		until = firstEviction
+	}
+	return max(until.UnixNano(), 1)
+}

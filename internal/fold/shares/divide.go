@@ -39,11 +39,17 @@ func (d Division) Others(n Node) Region {
 		}
 	}
 	for _, e := range d.Progress.Sources { // a node that has done its part may be gone
-		if e.isDone(d.Log) && e.outranks(d.entryOf(n)) {
+		if d.leavesKeysTo(n, e) {
 			others = others.With(e.Scope.Scope)
 		}
 	}
 	return others
+}
+
+// leavesKeysTo reports whether n leaves keys to a source that an earlier run has written back. A node can count as
+// incomplete only since that run, so it must not leave them to its own entry.
+func (d Division) leavesKeysTo(n Node, e Entry) bool {
+	return e.isDone(d.Log) && !e.isOf(n) && d.entryOf(n).leftKeysTo(e)
 }
 
 // HasShare reports whether n is the source of any key.
@@ -103,13 +109,10 @@ func (d Division) Released(vouched Region) Region {
 		}
 	}
 
-	if MayHaveEvicted(d.Log) { // only a running node can tell whether its share is still there
-		return released
-	}
-
-	// An older node of these keys can then switch when it starts, without another run.
+	// A source that is gone must check its share when it returns, if the bucket can evict that. Otherwise its older
+	// nodes can switch when they start, without another run.
 	for _, e := range d.Progress.Sources {
-		if e.isDone(d.Log) && vouched.Covers(e.Scope.Scope) {
+		if e.isDone(d.Log) && e.KeptUntil == 0 && vouched.Covers(e.Scope.Scope) {
 			released = released.With(e.Scope.Scope)
 		}
 	}

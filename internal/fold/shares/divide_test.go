@@ -154,12 +154,10 @@ func TestReleasedHasTheScopeOfANodeThatIsDoneAndGone(t *testing.T) {
 		t.Errorf("got the scope %q, want x. and y.", got.String())
 	}
 
-	d.Log.First = 2
 	d.Log.Retention.MaxAge = time.Minute
-	d.Log.Created = time.Unix(1, 0)
-	d.Log.ServerTime = d.Log.Created.Add(time.Hour)
+	d.Progress.Finish(gone, d.Log)
 	if got := d.Released(d.Vouched()); got.Covers(gone.Scope) {
-		t.Errorf("got the scope %q on a bucket that may have evicted the rows of x, want y. alone", got.String())
+		t.Errorf("got the scope %q on a bucket that can evict the rows of x, want y. alone", got.String())
 	}
 }
 

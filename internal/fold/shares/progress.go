@@ -2,7 +2,6 @@ package shares
 
 import (
 	"slices"
-	"time"
 
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -34,11 +33,14 @@ type Entry struct {
 	// Begun is true if a run may have written some of its share. Those writes follow the revision BegunAt.
 	Begun   bool   `json:"begun,omitempty"`
 	BegunAt uint64 `json:"begun_at,string,omitempty"`
-	// Done is true if a run has written all of it. The bucket's last revision was then DoneAt, and the server's time
-	// was DoneTime, in Unix nanoseconds.
-	Done     bool   `json:"done,omitempty"`
-	DoneAt   uint64 `json:"done_at,string,omitempty"`
-	DoneTime int64  `json:"done_time,string,omitempty"`
+	// Done is true if a run has written all of it. The bucket's revisions then went from DoneFirst to DoneAt, and the
+	// server's time was DoneTime, in Unix nanoseconds.
+	Done      bool   `json:"done,omitempty"`
+	DoneFirst uint64 `json:"done_first,string,omitempty"`
+	DoneAt    uint64 `json:"done_at,string,omitempty"`
+	DoneTime  int64  `json:"done_time,string,omitempty"`
+	// KeptUntil is the time until which the limits that the bucket had then evict no row, or 0 if it had none.
+	KeptUntil int64 `json:"kept_until,string,omitempty"`
 }
 
 // ScopeText and RegionText are encoded as the text of a scope.
@@ -63,6 +65,11 @@ func (r *RegionText) UnmarshalText(text []byte) (err error) {
 // isDone reports whether the share was written, unless the bucket has lost writes again.
 func (e Entry) isDone(log kv.LogInfo) bool { return e.Done && e.DoneAt <= log.Last }
 
+// mayBeEvicted reports whether a limit of the bucket may have removed rows since the share was written.
+func (e Entry) mayBeEvicted(log kv.LogInfo) bool {
+	return e.KeptUntil != 0 && log.ServerTime.UnixNano() > e.KeptUntil && log.First > e.DoneFirst
+}
+
 // WasUndone reports whether the bucket was restored again after the share was written, although writers have passed
 // DoneAt since. The arguments describe the bucket's first message after BegunAt.
 func (e Entry) WasUndone(revision uint64, written int64) bool {
@@ -82,7 +89,7 @@ func (e Entry) outranks(other Entry) bool {
 func (e Entry) includes(n Node) bool { return e.Applied >= n.Applied && e.Scope.Covers(n.Scope) }
 
 // IsAbout reports whether the record is about the loss that has stopped a store, and not about an earlier one. from is
-// the creation time of the store's log, and written the server time of its last message.
+// the creation time of the store's log, and written the server time of the last message that a waiting node has.
 func (p Progress) IsAbout(from, written int64, log kv.LogInfo) bool {
 	return p.Format == ProgressFormat && p.From == from && p.To == log.Created.UnixNano() && written <= p.Issued
 }
@@ -141,8 +148,10 @@ func (p *Progress) Finish(n Node, log kv.LogInfo) {
 		e.BegunAt = log.Last
 	}
 	e.Done = true
+	e.DoneFirst = log.First
 	e.DoneAt = log.Last
 	e.DoneTime = max(log.ServerTime.UnixNano(), 0)
+	e.KeptUntil = keptUntil(log)
 }
 
 // AfterPermit returns the record of the sources that a permit for some keys leaves out. Without it, an older node that
@@ -179,10 +188,7 @@ func (d Division) isGone(e Entry) bool {
 // isAged reports whether the bucket may have evicted the share of a node that is done and gone, and another node would
 // drop those rows when it switches.
 func (d Division) isAged(e Entry) bool {
-	maxAge := d.Log.Retention.MaxAge
-	age := d.Log.ServerTime.Sub(time.Unix(0, e.DoneTime))
-	mayBeEvicted := MayHaveEvicted(d.Log) && maxAge > 0 && age > Lifetime(maxAge)
-	if !e.isDone(d.Log) || !mayBeEvicted || d.Permitted.Covers(e.Scope.Scope) {
+	if !e.isDone(d.Log) || !e.mayBeEvicted(d.Log) || d.Permitted.Covers(e.Scope.Scope) {
 		return false
 	}
 
@@ -201,7 +207,7 @@ func (d Division) hasRowsOf(e Entry) bool {
 // LeavesKeysToRecord reports whether n leaves keys without a permit to a source that an earlier run has written back.
 func (d Division) LeavesKeysToRecord(n Node) bool {
 	return slices.ContainsFunc(d.Progress.Sources, func(e Entry) bool {
-		return e.isDone(d.Log) && d.entryOf(n).leftKeysTo(e) && !d.Permitted.Covers(e.Scope.Scope)
+		return d.leavesKeysTo(n, e) && !d.Permitted.Covers(e.Scope.Scope)
 	})
 }
 

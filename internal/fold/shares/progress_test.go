@@ -4,6 +4,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/typedfold/fold/runtime/kv"
 )
 
 // doneBy returns the record after own has written its share.
@@ -61,29 +63,49 @@ func TestTheRecordRanksNodesWithTheSameCursor(t *testing.T) {
 	}
 }
 
-func TestTheShareOfAGoneSourceMayAgeOut(t *testing.T) {
+func TestANodeThatIsDoneCanTurnOutToBeIncomplete(t *testing.T) {
+	dropper, keeper := waiting("dropper", "x.", 9, drops), waiting("keeper", "x.", 7)
+	wantNames(t, "incomplete", Divide(surveyOf(dropper, keeper), doneBy(dropper)).Risks().Incomplete, "dropper")
+}
+
+func TestTheBucketMayEvictTheShareOfAGoneSource(t *testing.T) {
 	gone, older, other := waiting("gone", "x.", 9), waiting("older", "", 5), waiting("other", "y.", 9)
-	progress := doneBy(gone, older, other)
+	twin, switched := waiting("twin", "x.", 9), waiting("gone", "x.", 50, in(Follows))
+
+	unlimited := surveyOf().Log
+	aging, young, discarding := unlimited, unlimited, unlimited
+	aging.Retention.MaxAge = time.Hour
+	young.Retention.MaxAge = time.Hour
+	young.Began = young.Created
+	discarding.MaxBytes = 1000
 
 	for name, c := range map[string]struct {
-		nodes       []Node
-		age, maxAge time.Duration
-		want        []string
+		// log is the bucket when the share was written. The operator has removed its limits since.
+		log   kv.LogInfo
+		nodes []Node
+		age   time.Duration
+		first uint64
+		want  bool
 	}{
-		"after the lifetime":        {[]Node{older}, 11 * time.Minute, time.Hour, []string{"gone"}},
-		"within the lifetime":       {[]Node{older}, 9 * time.Minute, time.Hour, nil},
-		"without a max age":         {[]Node{older}, time.Hour, 0, nil},
-		"nobody would drop it":      {[]Node{other}, time.Hour, time.Hour, nil},
-		"a twin can write it again": {[]Node{older, waiting("twin", "x.", 9)}, time.Hour, time.Hour, nil},
-		"the node has switched":     {[]Node{older, waiting("gone", "x.", 50, in(Follows))}, time.Hour, time.Hour, nil},
+		"after the lifetime":          {aging, []Node{older}, 11 * time.Minute, 2, true},
+		"within the lifetime":         {aging, []Node{older}, 9 * time.Minute, 2, false},
+		"in a new bucket":             {young, []Node{older}, 59 * time.Minute, 2, false},
+		"in a new bucket, much later": {young, []Node{older}, 61 * time.Minute, 2, true},
+		"with a size limit":           {discarding, []Node{older}, time.Second, 2, true},
+		"the oldest message is there": {discarding, []Node{older}, time.Hour, 0, false},
+		"without a limit":             {unlimited, []Node{older}, time.Hour, 2, false},
+		"nobody would drop it":        {aging, []Node{other}, time.Hour, 2, false},
+		"a twin can write it again":   {aging, []Node{older, twin}, time.Hour, 2, false},
+		"the node has switched":       {aging, []Node{older, switched}, time.Hour, 2, false},
 	} {
+		progress := doneBy(gone, older, other)
+		progress.Finish(gone, c.log)
+
 		s := surveyOf(c.nodes...)
-		s.Log.First = 2
-		s.Log.Retention.MaxAge = c.maxAge
-		s.Log.Created = s.Log.Created.Add(-24 * time.Hour)
+		s.Log.First = c.first
 		s.Log.ServerTime = s.Log.ServerTime.Add(c.age)
-		if got := Divide(s, progress).Risks().Aged; !slices.Equal(got, c.want) {
-			t.Errorf("%s: got the nodes %q, want %q", name, got, c.want)
+		if got := Divide(s, progress).Risks().Aged; slices.Contains(got, "gone") != c.want {
+			t.Errorf("%s: got the nodes %q, want the gone one among them: %t", name, got, c.want)
 		}
 	}
 }

@@ -43,9 +43,9 @@ func (d Division) Risks() Risks {
 	for _, e := range d.Progress.Sources {
 		if d.isGone(e) {
 			r.Gone = append(r.Gone, e.Node)
-		}
-		if d.isGone(e) && d.isStranded(e) {
-			r.Stranded = append(r.Stranded, e.Node)
+			if d.isStranded(e) {
+				r.Stranded = append(r.Stranded, e.Node)
+			}
 		}
 		if d.isAged(e) {
 			r.Aged = append(r.Aged, e.Node)

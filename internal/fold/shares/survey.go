@@ -96,6 +96,14 @@ func (s Survey) In(state State) []Node {
 	return s.Where(func(n Node) bool { return n.State == state })
 }
 
+// LastWritten returns the server time of the newest message that a waiting node has applied, or 0.
+func (s Survey) LastWritten() (written int64) {
+	for _, n := range s.In(Waits) {
+		written = max(written, n.LastWritten)
+	}
+	return written
+}
+
 // isSource reports whether a node's store can be written back, and may need that.
 func (s Survey) isSource(n Node) bool {
 	return n.State == Waits && !n.InMemory && !n.Loading && !s.Permitted.Covers(n.Scope)

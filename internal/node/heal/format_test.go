@@ -42,12 +42,13 @@ func TestFormatOfProgress(t *testing.T) {
 	progress.Sources = []shares.Entry{
 		{Node: "n1", Scope: shares.ScopeText{Scope: scope}, Applied: 4, Begun: true, Done: true, DoneAt: 5},
 		{Node: "n2", Applied: 6},
-		{Node: "n3", Applied: 7, Incomplete: true, BegunAt: 8, DoneTime: 9},
+		{Node: "n3", Applied: 7, Incomplete: true, BegunAt: 8, DoneFirst: 1, DoneTime: 9, KeptUntil: 10},
 	}
 	const want = `{"format":1,"from_log":"1","to_log":"2","issued":"3","vouched":"a.,b.","sources":[` +
 		`{"node":"n1","scope":"a.,b.","applied":"4","begun":true,"done":true,"done_at":"5"},` +
 		`{"node":"n2","scope":"\u003e","applied":"6"},` +
-		`{"node":"n3","scope":"\u003e","applied":"7","incomplete":true,"begun_at":"8","done_time":"9"}]}`
+		`{"node":"n3","scope":"\u003e","applied":"7","incomplete":true,` +
+		`"begun_at":"8","done_first":"1","done_time":"9","kept_until":"10"}]}`
 
 	testkit.Must(t, WriteProgress(ctx, e.JS, "edge", progress))
 	bucket := testkit.Value(e.JS.KeyValue(ctx, "edge-permit"))

@@ -159,8 +159,9 @@ func fleetObstacles(r shares.Risks, bucket string) (all []Obstacle) {
 	} else {
 		add(r.Gone, "missing_nodes", gone, "start them, "+again)
 	}
-	add(r.Aged, "missing_nodes", "these nodes are gone, and the rows that they wrote back may have aged out since",
-		"start them, "+again)
+	add(r.Aged, "missing_nodes", "these nodes are gone, and the bucket may have evicted the rows that they wrote back",
+		"start them, "+again+"; with --force, the running nodes drop the evicted rows, unless you first run "+
+			"`fold restore-bucket DIR --keep-later` on one, which also brings deleted rows back")
 	add(shares.Names(r.Undecided), "undecided_nodes",
 		"these nodes have neither noticed the loss nor caught up, and may have later changes",
 		"see `fold status DIR` on each, "+again)

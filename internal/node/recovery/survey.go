@@ -158,7 +158,7 @@ func (r *run) divide(ctx context.Context, s shares.Survey, isLost bool) error {
 			return fmt.Errorf("read the permit: %w", err)
 		}
 
-		if progress, err = r.readProgress(ctx, s.Log); err != nil {
+		if progress, err = r.readProgress(ctx, s); err != nil {
 			return err
 		}
 	}
@@ -174,9 +174,10 @@ func (r *run) divide(ctx context.Context, s shares.Survey, isLost bool) error {
 }
 
 // readProgress returns the record of the earlier runs for this loss, as far as the bucket still has their writes.
-func (r *run) readProgress(ctx context.Context, log kv.LogInfo) (shares.Progress, error) {
+func (r *run) readProgress(ctx context.Context, s shares.Survey) (shares.Progress, error) {
+	written := max(r.facts.LastMessage().UnixNano, s.LastWritten())
 	p, err := heal.ReadProgress(ctx, r.JS, r.result.Bucket)
-	if err != nil || !p.IsAbout(r.facts.Log.CreatedUnixNano, r.facts.LastMessage().UnixNano, log) {
+	if err != nil || !p.IsAbout(r.facts.Log.CreatedUnixNano, written, s.Log) {
 		return shares.Progress{}, err
 	}
 

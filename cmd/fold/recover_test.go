@@ -149,7 +149,7 @@ func TestRecoverLeavesTheKeysOfAGoneSourceAloneAfterThePermit(t *testing.T) {
 
 	f.wantNext(a, b)
 	f.stop(a)
-	f.recover(b.dir, recovery.Recovered)
+	holdsAll(t, fmt.Sprint(f.recover(b.dir, recovery.Recovered).Notes), "only the scopes of the running nodes")
 
 	f.start(stale)
 	if r := f.recover(stale.dir, recovery.Recovered); r.Written > 0 {

@@ -67,7 +67,8 @@ func (e *lastCopyError) Hint() string {
 	if err != nil {
 		dir = e.dir
 	}
-	return fmt.Sprintf("if this is the newest node of its scope, run `fold restore-bucket %[1]s --keep-later`, "+
+	return fmt.Sprintf("start every node that still has a store, and try `fold recover %[1]s`; otherwise, "+
+		"if this is the newest node of its scope, run `fold restore-bucket %[1]s --keep-later`, "+
 		"after which it continues; on an older node, that brings back rows that were deleted since; "+
 		"if a newer node was already written back, or the bucket is as you want it, "+
 		"run `fold adopt-log %[1]s --force`, which replaces this node's rows with the bucket's", shell.Words(dir))

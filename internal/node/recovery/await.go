@@ -183,6 +183,11 @@ func (r *run) conclude(ctx context.Context, s shares.Survey) error {
 		r.note("compare the nodes with "+command("verify", "--fleet", "--bucket", s.Log.Bucket),
 			"with a max age of %v, rows may have aged out before every node had switched", maxAge)
 	}
+	followsAllKeys := func(n shares.Node) bool { return r.waited[n.Name] && n.Scope.IsAll() }
+	if r.result.Plan != nil && !r.division.Permitted.Covers(kv.AllKeys()) && len(s.Where(followsAllKeys)) == 0 {
+		r.note("if a node that is shut down follows other keys, start it and run the command there",
+			"only the scopes of the running nodes were written back, and none of those has all keys")
+	}
 	if missing := s.In(shares.Missing); len(missing) > 0 {
 		r.note("run the command again once they have started", "these nodes are missing: %s",
 			nameList(shares.Names(missing)))

@@ -24,7 +24,7 @@ var ErrInHook error = inHookError{}
 
 type inHookError struct{}
 
-func (inHookError) Error() string { return "called from a hook, which the fold is waiting for" }
+func (inHookError) Error() string { return "called from a hook, which the node is waiting for" }
 
 // Hint returns advice for the programmer.
 func (inHookError) Hint() string {

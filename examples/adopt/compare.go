@@ -60,7 +60,7 @@ func compare(ctx context.Context, bucket runtime.Bucket, old *before.Flags, next
 		case e.Version.Seq() > r.revision:
 			r.skipped++
 		default:
-			r.differ = append(r.differ, fmt.Sprintf("%q: the map has %s, the fold has %s", key, was, is))
+			r.differ = append(r.differ, fmt.Sprintf("%q: the map has %s, the node has %s", key, was, is))
 		}
 	}
 	for rej, err := range next.Tables.Flag.Rejected(ctx) {

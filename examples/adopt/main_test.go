@@ -61,7 +61,7 @@ func TestReportsFollowTheBucket(t *testing.T) {
 	for _, step := range []struct{ key, value, want string }{
 		{"flag.billing.retry", `{"enabled": true}`, "revision 4: 3 equal, 0 different, 0 rejected"},
 		{"flag.my-app.beta", "", "revision 5: 2 equal, 0 different"},
-		{"flag.a.b.c", "{}", `"flag.a.b.c": .* the fold has no row`},
+		{"flag.a.b.c", "{}", `"flag.a.b.c": .* the node has no row`},
 		{"flag.a.text", `{"percent": "5"}`, `"flag.a.text": the map has no row`},
 		{"flag.a.broken", "{", `"flag.a.broken": VALUE_DECODE`},
 	} {

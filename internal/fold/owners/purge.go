@@ -30,7 +30,8 @@ func (s *Session) mayDelete(key string, last *kv.Update, purge bool) (bool, erro
 	case !purge:
 		return !last.Version.IsUnknown() && s.owns(last), nil
 	case last.Version.IsUnknown(): // kv.NoMessage would do, but not every bucket supports it
-		return false, &notPurgedError{key, "the bucket has no row or marker of it, and another session may be creating it"}
+		const why = "the bucket has no row or delete marker of it, and another session may be creating it"
+		return false, &notPurgedError{key, why}
 	case last.Op == kv.OpPut && !s.owns(last):
 		return false, &notPurgedError{key, "the session does not own its row"}
 	}

@@ -12,8 +12,8 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// MaxExamples limits the length of Keys.Examples.
-const MaxExamples = 5
+// maxExamples limits the length of Keys.Examples.
+const maxExamples = 5
 
 // Keys counts some keys, and has the first few.
 type Keys struct {
@@ -24,7 +24,7 @@ type Keys struct {
 // Add counts a key.
 func (k *Keys) Add(key string) {
 	k.Count++
-	if len(k.Examples) < MaxExamples {
+	if len(k.Examples) < maxExamples {
 		k.Examples = append(k.Examples, strings.Clone(key))
 	}
 }

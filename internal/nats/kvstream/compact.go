@@ -19,7 +19,7 @@ const (
 	// OneReplica is an obstacle because the file store recovers from a crash by reading its blocks, which still have
 	// the overwritten values. Only a key's later message makes it drop them again.
 	OneReplica Obstacle = "has one replica with file storage, " +
-		"where a crash of the server brings a deleted row back once its marker is gone"
+		"where a crash of the server brings a deleted row back once its delete marker is gone"
 	// HasSources is an obstacle because a server resumes each source after the last message that it has of it.
 	HasSources    Obstacle = "sources other streams, and could copy their messages again"
 	PartialMirror Obstacle = "mirrors only some keys, so its nodes may not get the record of the removal"

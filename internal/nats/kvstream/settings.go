@@ -94,7 +94,7 @@ func (st *Stream) CheckTTL(c *jetstream.StreamConfig, ttl time.Duration) error {
 			fmt.Sprintf("use a TTL of at most %v, or raise the bucket's max age", c.MaxAge))
 	case c.MaxMsgsPerSubject != 1 && ttl < MarkerLife(c)-time.Second: // a TTL is exact to a second anyway
 		return st.Unsupported(op, "MarkerTTL",
-			fmt.Sprintf("keeps history and markers, so the server would keep the value for %v", MarkerLife(c)),
+			fmt.Sprintf("keeps history and expiry markers, so the server would keep the value for %v", MarkerLife(c)),
 			fmt.Sprintf("use a TTL of at least %v, or a bucket with a history of 1", MarkerLife(c)))
 	}
 	return nil

@@ -40,11 +40,9 @@ func (r *run) overcome(obstacles []Obstacle) error {
 	}
 
 	for _, o := range obstacles {
-		if !slices.Contains(r.result.Overridden, o) {
-			r.result.Overridden = append(r.result.Overridden, o)
-			r.Operator.Overrides(o)
-		}
+		r.Operator.Overrides(o)
 	}
+	r.result.Overridden = obstacles
 	return nil
 }
 

@@ -58,6 +58,38 @@ func TestRestoreABucketOnACluster(t *testing.T) {
 	n.serves("", "deleted")
 }
 
+func TestRecoverOnACluster(t *testing.T) {
+	testkit.Long(t)
+	t.Parallel()
+	testkit.Must(t, install())
+
+	cluster := natstest.NewCluster(t, 3)
+	s := &site{T: t}
+	s.connect(cluster.Servers[0])
+	operator := s.host(s.srv)
+	operator.sh("fold bucket check edge --fix --replicas 3")
+	s.replicated("")
+	s.put("one:80", "a", "kept", "deleted")
+
+	n := s.newNode("DRILL_NODE=r0")
+	s.remove("deleted")
+	n.serves("", "deleted")
+	n.incident("FoldStopped", 10*time.Second, func() {
+		testkit.Must(n, n.js.DeleteKeyValue(n.ctx(), "edge"))
+		operator.sh("fold bucket create edge --replicas 3")
+	})
+
+	leader := s.replicated("").Cluster.Leader
+	n.contains(n.runbook("The bucket was re-created or restored", 0), "Wrote 2 changes", "Recovered")
+
+	testkit.Retry(t, func() error { return cluster.StepDown("KV_edge") })
+	s.replicated(leader)
+	s.put("two:80", "a")
+	n.serves("two:80", "a")
+	n.serves("one:80", "kept")
+	n.serves("", "deleted")
+}
+
 // replicated waits until the bucket has three current replicas, and another leader than former.
 func (s *site) replicated(former string) (info *jetstream.StreamInfo) {
 	s.Helper()

@@ -37,6 +37,9 @@ type incident struct {
 	members []*member
 
 	backup *streamBackup
+	// isBackupEmpty is true if the max age has evicted all messages of the restored backup. Nothing then shows that the
+	// bucket was not re-created.
+	isBackupEmpty bool
 	// stopWriter stops the busy writer, if it runs.
 	stopWriter func()
 	// refusals has the output of each of the manual's commands that has failed.

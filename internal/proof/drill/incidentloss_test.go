@@ -101,6 +101,7 @@ func (in *incident) happen() {
 		if in.limit == maxAge {
 			in.raiseMaxAge()
 		}
+		in.isBackupEmpty = testkit.Value(in.js.Stream(in.ctx(), "KV_edge")).CachedInfo().State.Msgs == 0
 	case wiped:
 		in.wipe()
 	case evicted:

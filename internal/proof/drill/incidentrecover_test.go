@@ -258,7 +258,8 @@ func (o *operator) runOn(m *member, forces bool, killAt moment) recoverRun {
 		o.Fatal("got a refusal without an obstacle, want at least one")
 	}
 
-	mustNotWrite := o.plot.hasSite || o.kind == restored && !o.writesBack
+	mayBeRollback := o.kind == restored && !o.isBackupEmpty && !o.writesBack
+	mustNotWrite := o.plot.hasSite || mayBeRollback
 	if mustNotWrite && run.rows+run.permits > 0 {
 		o.Fatalf("got %d rows and %d permits from fold recover, want no write", run.rows, run.permits)
 	}

@@ -18,8 +18,7 @@ func TestTheAccountOfAnEarlierRelease(t *testing.T) {
 		"missed updates":   {&coverage{Log: 1, Settled: 9, MissedTo: 3}, nil, true},
 		"unconfirmed rows": {&coverage{Log: 1, Settled: 9}, []string{"FoldUnconfirmed"}, true},
 	} {
-		a := answer{Coverage: c.coverage}
-		a.Node = &Node{Applied: 9, Problems: c.problems}
+		a := answer{Node: Node{Applied: 9, Problems: c.problems}, Coverage: c.coverage}
 		var got shares.Node
 		addAccount(&got, &a)
 

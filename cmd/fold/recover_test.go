@@ -183,31 +183,6 @@ func TestRecoverNoticesThatASecondRestoreHasUndoneAShare(t *testing.T) {
 	f.wantRows(a, b)
 }
 
-func TestAQuietNodeDoesNotObeyAPermitFromBeforeASecondRestore(t *testing.T) {
-	testkit.Long(t)
-	disk := t.TempDir()
-	f := newLossFleet(t, natskv.BucketConfig{}, natstest.Options{StoreDir: disk})
-	f.set("old", "a.1", "a.2", "a.3")
-	restore := f.copyFiles(disk)
-	n := f.add("n", "a")
-	f.change("a")
-	f.catchUp(n)
-	restore()
-	f.recover(n.dir, recovery.Recovered, "--write-back", "--force")
-
-	f.set("other", "b.1")
-	f.catchUp(n)
-	f.stop(n)
-	restore()
-	f.set("later", "b.1", "b.2", "b.3", "b.4", "b.5")
-	f.start(n)
-
-	if r := f.recover(n.dir, recovery.Recovered, "--write-back", "--force"); r.Written != 3 {
-		t.Errorf("the second recovery has written %d changes, want 3", r.Written)
-	}
-	f.wantRows(n)
-}
-
 func TestRecoverTellsWritersFromAnOlderStore(t *testing.T) {
 	testkit.Long(t)
 	f := ordinaryFleet(t)

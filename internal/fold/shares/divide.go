@@ -46,10 +46,11 @@ func (d Division) Others(n Node) Region {
 	return others
 }
 
-// leavesKeysTo reports whether n leaves keys to a source that an earlier run has written back. A node can count as
-// incomplete only since that run, so it must not leave them to its own entry.
+// leavesKeysTo reports whether n leaves keys to a source that an earlier run has written back.
 func (d Division) leavesKeysTo(n Node, e Entry) bool {
-	return e.isDone(d.Log) && !e.isOf(n) && d.entryOf(n).leftKeysTo(e)
+	// A node that drops evicted rows becomes incomplete when one starts that keeps them. The entry may be its own.
+	mayBeOwn := e.isOf(n) && !n.MayLack
+	return e.isDone(d.Log) && !mayBeOwn && d.entryOf(n).leftKeysTo(e)
 }
 
 // HasShare reports whether n is the source of any key.
@@ -112,7 +113,8 @@ func (d Division) Released(vouched Region) Region {
 	// A source that is gone must check its share when it returns, if the bucket can evict that. Otherwise its older
 	// nodes can switch when they start, without another run.
 	for _, e := range d.Progress.Sources {
-		if e.isDone(d.Log) && e.KeptUntil == 0 && vouched.Covers(e.Scope.Scope) {
+		isKept := e.KeptUntil == 0 && keptUntil(d.Log) == 0
+		if e.isDone(d.Log) && isKept && vouched.Covers(e.Scope.Scope) {
 			released = released.With(e.Scope.Scope)
 		}
 	}

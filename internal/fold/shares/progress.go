@@ -2,6 +2,7 @@ package shares
 
 import (
 	"slices"
+	"time"
 
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -67,7 +68,10 @@ func (e Entry) isDone(log kv.LogInfo) bool { return e.Done && e.DoneAt <= log.La
 
 // mayBeEvicted reports whether a limit of the bucket may have removed rows since the share was written.
 func (e Entry) mayBeEvicted(log kv.LogInfo) bool {
-	return e.KeptUntil != 0 && log.ServerTime.UnixNano() > e.KeptUntil && log.First > e.DoneFirst
+	byFormerLimits := e.KeptUntil != 0 && log.ServerTime.UnixNano() > e.KeptUntil
+	age := log.ServerTime.Sub(time.Unix(0, e.DoneTime))
+	byPresentLimits := MayHaveEvicted(log) && (discards(log) || age > Lifetime(log.Retention.MaxAge))
+	return log.First > e.DoneFirst && (byFormerLimits || byPresentLimits)
 }
 
 // WasUndone reports whether the bucket was restored again after the share was written, although writers have passed

@@ -57,6 +57,8 @@ func TestTheRecordRanksNodesWithTheSameCursor(t *testing.T) {
 	}
 
 	twin := waiting("twin", "", 9)
+	wantNames(t, "owners once a complete twin is done and gone", Divide(surveyOf(wide), doneBy(twin, wide)).Owners())
+
 	d := Divide(surveyOf(twin, tenant), doneBy(wide, tenant))
 	if Divide(d.Survey, d.Begin(tenant, Region{})).IsDone(twin) {
 		t.Error("a complete node counts as done because an incomplete one is, want not done")
@@ -107,6 +109,22 @@ func TestTheBucketMayEvictTheShareOfAGoneSource(t *testing.T) {
 		if got := Divide(s, progress).Risks().Aged; slices.Contains(got, "gone") != c.want {
 			t.Errorf("%s: got the nodes %q, want the gone one among them: %t", name, got, c.want)
 		}
+	}
+}
+
+func TestALimitThatIsAddedLaterMayEvictAShare(t *testing.T) {
+	gone, older := waiting("gone", "x.", 9, witness), waiting("older", "x.a.", 5)
+	s := surveyOf(older)
+	s.Log.First = 2
+	s.Log.Retention.MaxAge = time.Minute
+	s.Log.ServerTime = s.Log.ServerTime.Add(time.Hour)
+
+	d := Divide(s, doneBy(gone, older))
+	if got := d.Risks().Aged; !slices.Equal(got, []string{"gone"}) {
+		t.Errorf("got the nodes %q, want gone", got)
+	}
+	if got := d.Released(d.Vouched()); got.Covers(gone.Scope) {
+		t.Errorf("got the scope %q for the permit, want only that of the running node", got.String())
 	}
 }
 

@@ -49,5 +49,10 @@ func (b *Bucket) writesPast(ctx context.Context, info *jetstream.StreamInfo) boo
 	if origin == nil || origin.probe(ctx) != nil || origin.ready(ctx) != nil {
 		return false
 	}
-	return origin.mirrored == "" && !origin.stream.Settings.Load().Created.Equal(info.Created)
+	if origin.mirrored != "" || origin.stream.Settings.Load().Created.Equal(info.Created) {
+		return false
+	}
+
+	now, err := origin.stream.ReadSettings(ctx) // the origin may have been re-created
+	return err == nil && !now.Created.Equal(info.Created)
 }

@@ -105,22 +105,33 @@ func TestAPromotedMirrorWithTheSubjectsOfItsOriginTakesWrites(t *testing.T) {
 }
 
 func TestAClientThatMovesFromAMirrorToItsOriginStillWrites(t *testing.T) {
-	t.Parallel()
-	ctx := testkit.Context(t)
-	hub := natstest.New(t, hubOptions())
-	s := newLeafSite(t, hub, natskv.BucketConfig{})
-	s.nc = testkit.Value(natstest.Connect(s.server.URL()+","+hub.URL(), nats.DontRandomize()))
-	t.Cleanup(s.nc.Close)
-	site := s.viaMirror(t)
+	for name, isRecreated := range map[string]bool{"the same origin": false, "a re-created origin": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			ctx := testkit.Context(t)
+			hub := natstest.New(t, hubOptions())
+			s := newLeafSite(t, hub, natskv.BucketConfig{})
+			s.nc = testkit.Value(natstest.Connect(s.server.URL()+","+hub.URL(), nats.DontRandomize()))
+			t.Cleanup(s.nc.Close)
+			site := s.viaMirror(t)
 
-	s.server.Stop()
-	testkit.Eventually(t, "the client reads the origin", func() bool {
-		log, err := site.Info(ctx)
-		return err == nil && !log.Mirror
-	})
-	testkit.Value(site.Put(ctx, "k", []byte("1"), kv.PutOptions{}))
-	if e, err := s.hub.Get(ctx, "k"); err != nil || string(e.Value) != "1" {
-		t.Errorf("the origin has %q, %v; want 1", e.Value, err)
+			if isRecreated {
+				testkit.Value(site.Put(ctx, "k", []byte("0"), kv.PutOptions{}))
+				js := jetStreamOf(t, natskv.ConnectOptions{URL: hub.URL()})
+				testkit.Must(t, js.DeleteKeyValue(ctx, "b"))
+				testkit.Value(natskv.Open(ctx, js, "b", natskv.BucketConfig{}))
+			}
+
+			s.server.Stop()
+			testkit.Eventually(t, "the client reads the origin", func() bool {
+				log, err := site.Info(ctx)
+				return err == nil && !log.Mirror
+			})
+			testkit.Value(site.Put(ctx, "k", []byte("1"), kv.PutOptions{}))
+			if e, err := s.hub.Get(ctx, "k"); err != nil || string(e.Value) != "1" {
+				t.Errorf("the origin has %q, %v; want 1", e.Value, err)
+			}
+		})
 	}
 }
 

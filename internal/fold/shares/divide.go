@@ -110,11 +110,13 @@ func (d Division) Released(vouched Region) Region {
 		}
 	}
 
-	// A source that is gone must check its share when it returns, if the bucket can evict that. Otherwise its older
-	// nodes can switch when they start, without another run.
+	// If the bucket can evict the share of a source that is gone, that node should check it when it returns. So its
+	// keys are released only for an older node that waits, and will then keep the rows.
 	for _, e := range d.Progress.Sources {
 		isKept := e.KeptUntil == 0 && keptUntil(d.Log) == 0
-		if e.isDone(d.Log) && isKept && vouched.Covers(e.Scope.Scope) {
+		needsKeys := func(n Node) bool { return d.leavesKeysTo(n, e) }
+		isNeeded := !e.mayBeEvicted(d.Log) && slices.ContainsFunc(d.sources, needsKeys)
+		if e.isDone(d.Log) && (isKept || isNeeded) && vouched.Covers(e.Scope.Scope) {
 			released = released.With(e.Scope.Scope)
 		}
 	}

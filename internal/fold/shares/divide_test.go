@@ -159,6 +159,11 @@ func TestReleasedHasTheScopeOfANodeThatIsDoneAndGone(t *testing.T) {
 	if got := d.Released(d.Vouched()); got.Covers(gone.Scope) {
 		t.Errorf("got the scope %q on a bucket that can evict the rows of x, want y. alone", got.String())
 	}
+
+	d = Divide(Survey{Nodes: []Node{last, waiting("wide", "", 5)}, Log: d.Log}, d.Progress)
+	if got := d.Released(d.Vouched()); !got.Covers(gone.Scope) {
+		t.Errorf("got the scope %q while an older node waits for the rows of x, want x. too", got.String())
+	}
 }
 
 // history is a sequence of writes. That at index i has the revision i+1, and a delete has the value 0.

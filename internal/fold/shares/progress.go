@@ -204,7 +204,7 @@ func (d Division) isAged(e Entry) bool {
 // hasRowsOf reports whether a source has all changes of an entry's store.
 func (d Division) hasRowsOf(e Entry) bool {
 	return slices.ContainsFunc(d.sources, func(n Node) bool {
-		return n.Applied >= e.Applied && n.Scope.Covers(e.Scope.Scope)
+		return !e.outranks(d.entryOf(n)) && n.Scope.Covers(e.Scope.Scope)
 	})
 }
 

@@ -72,6 +72,7 @@ func TestANodeThatIsDoneCanTurnOutToBeIncomplete(t *testing.T) {
 
 func TestTheBucketMayEvictTheShareOfAGoneSource(t *testing.T) {
 	gone, older, other := waiting("gone", "x.", 9), waiting("older", "", 5), waiting("other", "y.", 9)
+	unconfirmed := waiting("unconfirmed", "x.", 9, mayLack)
 	twin, switched := waiting("twin", "x.", 9), waiting("gone", "x.", 50, in(Follows))
 
 	unlimited := surveyOf().Log
@@ -98,6 +99,7 @@ func TestTheBucketMayEvictTheShareOfAGoneSource(t *testing.T) {
 		"without a limit":             {unlimited, []Node{older}, time.Hour, 2, false},
 		"nobody would drop it":        {aging, []Node{other}, time.Hour, 2, false},
 		"a twin can write it again":   {aging, []Node{older, twin}, time.Hour, 2, false},
+		"an incomplete twin can't":    {aging, []Node{unconfirmed}, time.Hour, 2, true},
 		"the node has switched":       {aging, []Node{older, switched}, time.Hour, 2, false},
 	} {
 		progress := doneBy(gone, older, other)

@@ -111,10 +111,10 @@ func (d Division) Released(vouched Region) Region {
 	}
 
 	// If the bucket can evict the share of a source that is gone, that node should check it when it returns. So its
-	// keys are released only for an older node that waits, and will then keep the rows.
+	// keys are released only for an older node that waits, and will then keep all those rows.
 	for _, e := range d.Progress.Sources {
 		isKept := e.KeptUntil == 0 && keptUntil(d.Log) == 0
-		needsKeys := func(n Node) bool { return d.leavesKeysTo(n, e) }
+		needsKeys := func(n Node) bool { return d.leavesKeysTo(n, e) && n.Scope.Covers(e.Scope.Scope) }
 		isNeeded := !e.mayBeEvicted(d.Log) && slices.ContainsFunc(d.sources, needsKeys)
 		if e.isDone(d.Log) && (isKept || isNeeded) && vouched.Covers(e.Scope.Scope) {
 			released = released.With(e.Scope.Scope)

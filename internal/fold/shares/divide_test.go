@@ -160,6 +160,11 @@ func TestReleasedHasTheScopeOfANodeThatIsDoneAndGone(t *testing.T) {
 		t.Errorf("got the scope %q on a bucket that can evict the rows of x, want y. alone", got.String())
 	}
 
+	d = Divide(Survey{Nodes: []Node{last, waiting("narrow", "x.a.", 5)}, Log: d.Log}, d.Progress)
+	if got := d.Released(d.Vouched()); got.Covers(gone.Scope) {
+		t.Errorf("got the scope %q, want none of the keys that only x would keep", got.String())
+	}
+
 	d = Divide(Survey{Nodes: []Node{last, waiting("wide", "", 5)}, Log: d.Log}, d.Progress)
 	if got := d.Released(d.Vouched()); !got.Covers(gone.Scope) {
 		t.Errorf("got the scope %q while an older node waits for the rows of x, want x. too", got.String())

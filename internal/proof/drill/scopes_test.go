@@ -68,9 +68,9 @@ func TestLostBucketWithSeveralScopes(t *testing.T) {
 		}
 	}
 
-	// The hint's first command keeps the rows, and needs no new permit.
+	// The hint's command for the newest node keeps the rows, and needs no new permit.
 	hint := nodes["globex"].Status().Side[0].Hint
-	shell.sh(regexp.MustCompile("`(fold .*?)`").FindStringSubmatch(hint)[1] + " --yes")
+	shell.sh(regexp.MustCompile("`(fold restore-bucket .*?)`").FindStringSubmatch(hint)[1] + " --yes")
 	l.await("globex's node continues", 0, func() bool { return nodes["globex"].Status().Ready() == nil })
 	if !serves("globex") || !isHeld("initech") {
 		t.Fatalf("globex's node has its row: %t, and initech's is held: %t; want both",

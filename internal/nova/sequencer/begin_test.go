@@ -28,7 +28,13 @@ func TestLogThatLostItsFrames(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		l, err := Start(ctx, OfJetStream(log), Options{Node: "one"})
+
+		// Another server can create the stream before the meta leader has applied it, which then denies that it exists.
+		var l *Leader
+		testkit.Eventually(t, "the meta leader knows the stream", func() bool {
+			l, err = Start(ctx, OfJetStream(log), Options{Node: "one"})
+			return !errors.Is(err, jslog.ErrNotFound)
+		})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -29,7 +29,7 @@ type Entry struct {
 	Node    string    `json:"node"`
 	Scope   ScopeText `json:"scope"`
 	Applied uint64    `json:"applied,string"`
-	// Incomplete is true if the store may lack rows that another with the same cursor has.
+	// Incomplete is true if the store may lack rows that another store with the same cursor has.
 	Incomplete bool `json:"incomplete,omitempty"`
 	// Begun is true if a run may have written some of its share. Those writes follow the revision BegunAt.
 	Begun   bool   `json:"begun,omitempty"`
@@ -40,7 +40,7 @@ type Entry struct {
 	DoneFirst uint64 `json:"done_first,string,omitempty"`
 	DoneAt    uint64 `json:"done_at,string,omitempty"`
 	DoneTime  int64  `json:"done_time,string,omitempty"`
-	// KeptUntil is the time until which the limits that the bucket had then evict no row, or 0 if it had none.
+	// KeptUntil is the earliest time at which the bucket's limits could evict the share, or 0 if it had no limits.
 	KeptUntil int64 `json:"kept_until,string,omitempty"`
 }
 

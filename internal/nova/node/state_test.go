@@ -29,6 +29,13 @@ func countRecords(ctx context.Context, s *Stream, start reader.Start) (count int
 	return count, err
 }
 
+// isServing reports whether the node answers other nodes' requests for the stream.
+func isServing(s *Stream) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.serves != nil
+}
+
 func TestAFullAccountServesReads(t *testing.T) {
 	ctx, srv := testkit.Context(t), natstest.New(t)
 	leader, _ := testNode(t, srv)
@@ -51,6 +58,11 @@ func TestAFullAccountServesReads(t *testing.T) {
 				t.Errorf("a read from %+v returns %d records, %v; want %d", start, got, err, want)
 			}
 		}
+
+		// A node whose takeover was refused turns the others away until it has unsubscribed.
+		testkit.Eventually(t, "the first node no longer answers for the stream", func() bool {
+			return !isServing(stream(t, leader))
+		})
 	}
 
 	if err := leader.Ready(ctx); err == nil || !strings.Contains(err.Error(), "the NATS account is full") {

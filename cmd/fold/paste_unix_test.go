@@ -169,6 +169,7 @@ func TestATimeFromTheLogIncludesItsWrite(t *testing.T) {
 	w := abc(t)
 	f, _, path := w.journaling(t, storeLog, t.TempDir())
 	w.route(t, "a", "good")
+	w.awaitAll(t, f) // the bucket keeps only the last value, so the node could miss this one
 	w.route(t, "a", "bad")
 	w.awaitAll(t, f)
 	good, _, _ := strings.Cut(w.expect(t, 0, "log", path, "route.t.a"), "\t")

@@ -192,7 +192,9 @@ func (s *Server) DropClients() error {
 		return fmt.Errorf("natstest: list clients: %w", err)
 	}
 	for _, c := range conns.Conns {
-		if err := srv.DisconnectClientByID(c.Cid); err != nil {
+		err := srv.DisconnectClientByID(c.Cid)
+		hasLeft := srv.GetClient(c.Cid) == nil
+		if err != nil && !hasLeft {
 			return fmt.Errorf("natstest: drop client %d: %w", c.Cid, err)
 		}
 	}

@@ -29,18 +29,18 @@ type Entry struct {
 	Node    string    `json:"node"`
 	Scope   ScopeText `json:"scope"`
 	Applied uint64    `json:"applied,string"`
-	// Incomplete is true if the store may lack rows that another store with the same cursor has.
+	// Incomplete reports whether the store may lack rows that another store with the same cursor has.
 	Incomplete bool `json:"incomplete,omitempty"`
-	// Begun is true if a run may have written some of its share. Those writes follow the revision BegunAt.
+	// Begun reports whether a run may have written part of the node's share. Those writes follow the revision BegunAt.
 	Begun   bool   `json:"begun,omitempty"`
 	BegunAt uint64 `json:"begun_at,string,omitempty"`
-	// Done is true if a run has written all of it. The bucket's revisions then went from DoneFirst to DoneAt, and the
-	// server's time was DoneTime, in Unix nanoseconds.
+	// Done reports whether a run has written the whole share. DoneFirst and DoneAt record the bucket's first and last
+	// revisions at that moment, and DoneTime the server's time in Unix nanoseconds.
 	Done      bool   `json:"done,omitempty"`
 	DoneFirst uint64 `json:"done_first,string,omitempty"`
 	DoneAt    uint64 `json:"done_at,string,omitempty"`
 	DoneTime  int64  `json:"done_time,string,omitempty"`
-	// KeptUntil is the earliest time at which the bucket's limits could evict the share, or 0 if it had no limits.
+	// KeptUntil records the earliest time at which the bucket could evict the share. It is 0 if there were no limits.
 	KeptUntil int64 `json:"kept_until,string,omitempty"`
 }
 

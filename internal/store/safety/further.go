@@ -30,8 +30,8 @@ type Permit struct {
 	// Lacked, if it is set, reports whether the store that a key was written back from lacked a message. Otherwise
 	// only the store of Written is known, and further ones may have been written back too.
 	Lacked func(key string, at protocol.Moment) bool
-	// AsFarInPart is true if a store with a narrower scope had reached the node's last change. The other stores may
-	// then have lower cursors only because their keys were quiet.
+	// AsFarInPart reports whether a store with a narrower scope had reached the node's last change. The other stores
+	// may then have lower cursors only because their keys were quiet.
 	AsFarInPart bool
 	// Past has the node's changes for which Lacks is true.
 	Past Past

@@ -27,7 +27,7 @@ func TestWriteWaitsForAnEvictedRowThatIsOnItsWay(t *testing.T) {
 		})
 		const maxAge = 4 * time.Second
 		log := kvtest.NewLog(kvtest.Options{Bucket: "admin", Limits: kvtest.Limits{MaxAge: maxAge}})
-		db := foldtest.Open(t, admin.Admin, onBucket(log), fold.Artifacts(), fold.KeptRowsExist(), hook)
+		db := foldtest.Open(t, admin.Admin, onBucket(log), hook)
 
 		testkit.Value(admin.NewTenantWriter(log).Put(t.Context(), &adminv1.Tenant{Id: "acme"}))
 		synctest.Wait()
@@ -65,7 +65,7 @@ func TestNewKeysCostNoMoreBesideKeptRows(t *testing.T) {
 		if got := w.newKeyCosts(t.Context()); !slices.Equal(got, want) {
 			t.Errorf("with unconfirmed rows: got %v requests, want %v", got, want)
 		}
-	}, fold.Artifacts(), fold.KeptRowsExist())
+	})
 }
 
 // missAChange leaves the node's kept rows unconfirmed.

@@ -28,8 +28,8 @@ func (p *program) permissionsVerb() *cobra.Command {
 or as an nsc command. It does not contact a server. For users whom you don't trust, --format accounts prints an account
 from which these roles can't change the bucket: reader, syncer, node, observer and restorer.
 
-  reader     runs a node, and reads and lists keys
-  writer     also writes keys, and can fence
+  reader     runs a node, reads and lists keys, and gets evicted rows from other nodes
+  writer     also writes keys, can fence, and passes evicted rows on
   owner      also runs fold bucket, which creates, changes, compacts and removes the bucket and its side buckets
   fencer     reads and installs the fencing token, but can't write rows or run a node
   syncer     lets a reader call Sync on a replicated bucket
@@ -38,8 +38,8 @@ from which these roles can't change the bucket: reader, syncer, node, observer a
   operator   also forgets nodes
   session    opens sessions, and deletes the rows of dead ones; add it to writer
   leader     campaigns; add it to writer
-  restorer   restores the artifacts in NATS; add it to reader
-  exporter   also publishes them
+  restorer   restores the artifacts in NATS; reader includes it
+  exporter   lets a reader pass evicted rows on, and publish artifacts
 
 The user gets each role on each bucket. An existing user, named with --user, keeps all earlier permissions. With
 --domain, each subject is printed with and without the domain, since a server in that domain checks the latter. The
@@ -62,6 +62,16 @@ func (p *program) permissions(f *permissionsFlags) error {
 		f.Roles = append(f.Roles, natsperm.Role(role))
 	}
 	allow, err := f.LoginPermissions()
+	whole, lean := f.User, f.User
+	lean.Lean = true
+	login := allow
+	if err == nil && !allow.Fits() { // few buckets evict, and a user who can't log in has no use for any right
+		login, err = lean.LoginPermissions()
+	}
+	isLean := !allow.Fits() && login.Fits() && (f.json || f.format == "nsc")
+	if isLean {
+		allow = login
+	}
 	switch {
 	case err != nil:
 		return cli.Usage("see fold permissions --help", "%w", err)
@@ -85,10 +95,15 @@ func (p *program) permissions(f *permissionsFlags) error {
 	default:
 		fmt.Fprint(p.Result, serverBlock(allow))
 	}
-	if !allow.Fits() {
+	if isLean {
+		fmt.Fprintln(p.Stderr, "warning: to fit in a JWT user's login, these permissions leave out what nodes need "+
+			"to pass on the rows that a bucket has evicted or lost")
+		fmt.Fprintln(p.Stderr, "hint: if a bucket has a max age or discards old values,", splitAdvice(whole))
+	}
+	if !login.Fits() {
 		fmt.Fprintf(p.Stderr, "warning: a JWT user with these permissions needs about %d bytes to log in, and a server's max_control_line is %d by default\n",
 			allow.LoginBytes(), natsperm.MaxLoginBytes)
-		fmt.Fprintf(p.Stderr, "hint: raise that limit, or %s\n", splitAdvice(f.User))
+		fmt.Fprintf(p.Stderr, "hint: raise that limit, or %s\n", splitAdvice(lean))
 	}
 	return nil
 }

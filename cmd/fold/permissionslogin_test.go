@@ -124,11 +124,12 @@ func TestPermissionsOfTheManualLogIn(t *testing.T) {
 	a := newJWTAccount(t)
 	for _, flags := range users {
 		allow, warning := permissionsAndWarning(t, flags)
-		if err := a.logIn(allow); err != nil || warning != "" {
+		if err := a.logIn(allow); err != nil || strings.Contains(warning, "max_control_line") {
 			t.Errorf("%s: %v %s", flags, err, warning)
 		}
 	}
-	allow, _ := permissionsAndWarning(t, admin)
+	allow, warning := permissionsAndWarning(t, admin)
+	holdsAll(t, warning, "leave out what nodes need", "make one user with --bucket edge,tunnels")
 	succeeds(t, a.env(allow), "bucket", "create", "edge", "--max-bytes", "4MB")
 	succeeds(t, a.env(allow), "bucket", "check", "edge")
 }

@@ -29,3 +29,21 @@ func Expected(at kv.Version) kv.Version {
 	}
 	return at
 }
+
+// ExpectsNoRow reports whether op is a create, or the update with which a plan adds a row.
+func ExpectsNoRow(op *kv.BatchOp) bool {
+	return op.Kind == kv.BatchCreate || (op.Kind == kv.BatchUpdate && op.At.IsUnknown())
+}
+
+// WhileEvicted returns the condition with which an update or a delete replaces a kept row. marker is the version of the
+// key's age-out marker, or unknown if it has no message.
+func WhileEvicted(kind kv.BatchKind, marker kv.Version) kv.Version {
+	if kind == kv.BatchDelete && marker.IsUnknown() { // which would be no condition
+		return kv.NoMessage()
+	}
+	return marker
+}
+
+// NeverMatches returns a condition that fails on every key. No log reaches kv.NoMessage or the revision before it, but
+// a bucket takes the former for a key without a message.
+func NeverMatches() kv.Version { return kv.Revision(kv.NoMessage().Seq() - 1) }

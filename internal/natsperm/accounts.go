@@ -27,7 +27,7 @@ func (u User) Accounts() (string, error) {
 	u.Domain = cmp.Or(u.Domain, DefaultDomain)
 	warnings, data, nodes := "", &account{name: "DATA"}, &account{name: "NODES"}
 	for _, bucket := range slices.Compact(slices.Sorted(slices.Values(u.Buckets))) {
-		for _, subject := range slices.Compact(slices.Sorted(slices.Values(u.granted(published(bucket))))) {
+		for _, subject := range slices.Compact(slices.Sorted(slices.Values(u.granted(u.published(bucket))))) {
 			if !strings.HasPrefix(subject, fleetPrefix) {
 				data.service(nodes, subject, u)
 			}
@@ -37,7 +37,11 @@ func (u User) Accounts() (string, error) {
 			data.stream(nodes, FleetAsk(bucket)+"*")
 			nodes.stream(data, FleetReply(bucket)+"*")
 		}
-		if slices.Contains(u.Roles, Restorer) {
+		if slices.Contains(u.Roles, Reader) {
+			data.stream(nodes, HolderAsk(bucket))
+			nodes.stream(data, HolderReply(bucket)+"*")
+		}
+		if slices.Contains(u.Roles, Reader) || slices.Contains(u.Roles, Restorer) {
 			nodes.stream(data, ExportAsk(bucket)+"*")
 			data.stream(nodes, ExportReply(bucket)+"*")
 		}

@@ -66,6 +66,8 @@ type User struct {
 	// APIPrefix is the prefix under which the user's account imports the API, or "". It excludes Domain.
 	APIPrefix   string
 	InboxPrefix string
+	// Lean leaves out what reader, writer and owner need only for rows that the bucket has evicted or lost.
+	Lean bool
 }
 
 // prefixed returns the form of a subject that the user's client publishes to.
@@ -124,8 +126,9 @@ func (u User) Permissions() (Permissions, error) {
 	}
 	var publish, subscribe []string
 	for _, bucket := range u.Buckets {
-		subscribe = append(subscribe, u.granted(slices.Concat(subscriptions(bucket), healSubscriptions(bucket)))...)
-		for _, subject := range u.granted(published(bucket)) {
+		heard := slices.Concat(subscriptions(bucket), healRolesOf(u.Lean).subscriptions(bucket))
+		subscribe = append(subscribe, u.granted(heard)...)
+		for _, subject := range u.granted(u.published(bucket)) {
 			publish = append(publish, subject)
 			if !strings.HasPrefix(subject, fleetPrefix) {
 				publish = append(publish, u.prefixed(subject))
@@ -137,8 +140,9 @@ func (u User) Permissions() (Permissions, error) {
 	return Permissions{Publish: slices.Compact(publish), Subscribe: append(slices.Compact(subscribe), u.InboxPrefix+".>")}, nil
 }
 
-func published(bucket string) []Right {
-	return slices.Concat(Rights(bucket), FleetRights(bucket), HeartbeatRights(bucket), HealRights(bucket), SetupRights(bucket))
+func (u User) published(bucket string) []Right {
+	heal := healRolesOf(u.Lean).rights(bucket)
+	return slices.Concat(Rights(bucket), FleetRights(bucket), HeartbeatRights(bucket), heal, SetupRights(bucket))
 }
 
 // granted returns the subjects of the rights that one of the user's roles has.

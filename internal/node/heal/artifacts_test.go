@@ -24,8 +24,8 @@ func TestAskEndsWithAReplyOrWithTheConnection(t *testing.T) {
 		want        reply
 		err         error
 	}{
-		{"echoes", "name", reply{true, "name"}, nil},
-		{"echoes", "", reply{true, ""}, nil},
+		{"echoes", "name", reply{came: true, text: "name"}, nil},
+		{"echoes", "", reply{came: true}, nil},
 		{"nobody", "name", reply{}, nil},
 		{"closes", "name", reply{}, nats.ErrConnectionClosed},
 	} {

@@ -1,6 +1,8 @@
 package heal
 
 import (
+	"encoding/json"
+	"fmt"
 	"reflect"
 	"slices"
 	"strings"
@@ -8,6 +10,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/fold/kept"
 	"github.com/typedfold/fold/internal/fold/shares"
 	"github.com/typedfold/fold/internal/natsperm"
 	"github.com/typedfold/fold/internal/testkit"
@@ -29,6 +32,15 @@ func TestFormatOfExports(t *testing.T) {
 		{"an exporter's reply subject", natsperm.ExportReply("edge"), "_FOLD.edge.exporting."},
 		{"a request that names no artifact", noArtifact, "-"},
 		{"a failing exporter's reply", failingText, "failing"},
+		{"the header with a node's place", placeHeader, "Fold-Artifacts"},
+		{"the places", fmt.Sprint(nowhere, " ", inNATS, " ", elsewhere), "none nats elsewhere"},
+		{"the header with a refusal", refusalHeader, "Fold-Refusal"},
+		{"the marks of hand-overs", handOverMarks(e.own), "edge.handovers/"},
+		{"the groups that answer questions", rowsOfComplete + " " + rowsOfAny + " " + rowsOfScopes,
+			"rows-0 rows-any rows-scoped"},
+		{"the headers of an answer's parts", senderHeader + " " + lastHeader, "Fold-Sender Fold-Last"},
+		{"the question for holders", natsperm.HolderAsk("edge"), "_FOLD.edge.holders"},
+		{"a holder's reply subject", natsperm.HolderReply("edge"), "_FOLD.edge.holding."},
 	} {
 		testkit.Released(t, c.format, c.got, c.want)
 	}
@@ -111,4 +123,10 @@ func TestFormatOfTurns(t *testing.T) {
 	slices.Sort(keys)
 	testkit.Released(t, "the keys of the turns to download", strings.Join(keys, " "),
 		"download.0 download.1 download.2 download.3 download.4 download.5 download.6 download.7")
+}
+
+func TestFormatOfTheLackFile(t *testing.T) {
+	l := lack{Log: 1, Old: kept.Old{UpTo: 2, WrittenBefore: 3}, Key: "k", Why: "w", Incomplete: true}
+	const want = `{"log":"1","up_to":"2","written_before":"3","key":"k","why":"w","incomplete":true}`
+	testkit.Released(t, "the file lacks-rows.json", testkit.Value(json.Marshal(l)), want)
 }

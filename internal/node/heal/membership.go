@@ -1,6 +1,7 @@
 package heal
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -21,6 +22,8 @@ const denialDelay = time.Second
 type membership struct {
 	nc     *nats.Conn
 	handle nats.MsgHandler
+	// queue names the nodes of which only one gets each message. By default it is all that listen on a subject.
+	queue string
 
 	subjects []string
 	subs     []*nats.Subscription
@@ -47,7 +50,8 @@ func (m *membership) join(subjects ...string) {
 	m.joined = time.Now()
 	m.permitted, m.unwatch = natsperm.Watch(context.Background(), m.nc, subjects...)
 	for _, subject := range subjects {
-		if sub, err := m.nc.QueueSubscribe(subject, "exporters", m.handle); err == nil { // or the connection is closed
+		sub, err := m.nc.QueueSubscribe(subject, cmp.Or(m.queue, "exporters"), m.handle)
+		if err == nil { // or the connection is closed
 			m.subs = append(m.subs, sub)
 		}
 	}

@@ -34,7 +34,7 @@ func TestPatienceEndsWithoutProgress(t *testing.T) {
 	} {
 		now := time.Unix(0, 0)
 		for p := newPatience(now); now.Unix() < 10_000 && !p.ended(now); now = now.Add(time.Second) {
-			p.sawReply(now, reply{true, c.reply})
+			p.sawReply(now, reply{came: true, text: c.reply})
 			if c.each != nil {
 				c.each(p, now)
 			}

@@ -146,7 +146,7 @@ func (in *incident) start(members ...*member) {
 			opts = append(opts, fold.Scope(m.scope))
 		}
 		if in.evicts() {
-			opts = append(opts, fold.Artifacts(), fold.KeptRowsExist())
+			opts = append(opts, fold.Artifacts())
 		}
 
 		in.Logf("%s starts", m.name)

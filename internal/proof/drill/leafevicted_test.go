@@ -19,7 +19,7 @@ func TestSiteGetsKeptRowsFromTheHubsBucket(t *testing.T) {
 	eu := l.addLeaf("eu", l.varz().LeafNode.Port)
 	l.host(l.srv).sh("fold bucket check edge --fix --yes --max-bytes 64KiB --discard old --max-value-size 9KiB")
 
-	hub := l.node(l.srv, "hub-1", t.TempDir(), fold.Artifacts(), fold.KeptRowsExist())
+	hub := l.node(l.srv, "hub-1", t.TempDir(), fold.Artifacts())
 	l.put("one:80", "kept")
 	for i := range 10 {
 		testkit.Must(l, hub.Sync(l.ctx()))
@@ -27,13 +27,13 @@ func TestSiteGetsKeptRowsFromTheHubsBucket(t *testing.T) {
 	}
 
 	l.contains(l.host(eu).sh("fold bucket create edge --mirror-domain hub"), "Config.Domain")
-	onMirror := l.node(eu, "eu-1", t.TempDir(), fold.Artifacts(), fold.KeptRowsExist())
+	onMirror := l.node(eu, "eu-1", t.TempDir(), fold.Artifacts())
 	if owed := onMirror.Status().Owed; !strings.Contains(owed, "listing") {
 		t.Errorf("the node on the mirror has the pending audit %q, want that it may lack evicted rows", owed)
 	}
 
 	followHub := func(c *fold.Config) { c.Domain = "hub" }
-	site := l.node(eu, "eu-2", t.TempDir(), fold.Artifacts(), fold.KeptRowsExist(), followHub)
+	site := l.node(eu, "eu-2", t.TempDir(), fold.Artifacts(), followHub)
 	extend := func(r *routesv1.Route, _ bool) (*routesv1.Route, error) {
 		r.Origin += "80"
 		return r, nil

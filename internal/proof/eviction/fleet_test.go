@@ -181,7 +181,7 @@ func (f *fleet) start(m *member) {
 		nats.InProcessServer(m.link), nats.MaxReconnects(-1), nats.CustomReconnectDelay(reconnectDelay)))
 	options := []fold.Option{m.log, nodetest.NoBallast, configure}
 	if !f.noArtifacts {
-		options = append(options, fold.Artifacts(), fold.KeptRowsExist())
+		options = append(options, fold.Artifacts())
 	}
 
 	db, err := fold.Open(ctx, m.nc, m.dir, routesv1fold.Edge, options...)

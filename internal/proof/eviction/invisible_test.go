@@ -31,8 +31,6 @@ const (
 type setting struct {
 	config fold.BucketConfig
 	fenced bool
-	// renews keeps equal rows out of plans. A plan is meant to write those again if they expire.
-	renews bool
 	// stream gives each setting its own sequence for a seed.
 	stream uint64
 }
@@ -118,7 +116,6 @@ func TestEvictionIsInvisible(t *testing.T) {
 func compare[K key, V proto.Message](
 	t *testing.T, name string, s subject[K, V], evicting setting, seed uint64, met map[string]int,
 ) {
-	evicting.renews = evicting.config.MaxAge > 0
 	keeping := evicting
 	keeping.config = fold.BucketConfig{}
 

@@ -176,11 +176,7 @@ func (w *world[K, V]) wanted(n *node[K, V], prefix string) (rows []V) {
 		}
 
 		w.meet("Plan", n, k)
-		row, found, err := n.Get(w.ctx, k)
-		testkit.Must(w.t, err)
-		if !found || w.renews || w.oneIn(4) {
-			row = w.row(w.rand, k)
-		}
+		row := w.row(w.rand, k) // an equal row would count as renewed only if it expires or is evicted
 		clearStatus(row)
 		rows = append(rows, row)
 	}

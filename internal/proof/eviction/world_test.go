@@ -100,7 +100,7 @@ func (w *world[K, V]) start(n *node[K, V]) {
 		c.Store.Memory = &pebblestore.Memory{Bytes: 4 << 20}
 	}
 	db, err := fold.Open(w.ctx, n.nc, n.dir, schema,
-		fold.Artifacts(), fold.KeptRowsExist(), w.log, nodetest.NoBallast, virtual)
+		fold.Artifacts(), w.log, nodetest.NoBallast, virtual)
 	testkit.Must(w.t, err)
 
 	n.db = db

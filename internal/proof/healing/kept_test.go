@@ -19,7 +19,6 @@ import (
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/internal/testkit/nodetest"
 	"github.com/typedfold/fold/runtime/kv"
-	"github.com/typedfold/fold/runtime/store/pebblestore"
 )
 
 // The sleeps in this file are on virtual time.
@@ -59,12 +58,8 @@ func (k *keeper) start() {
 	nc := testkit.Value(natstest.Connect(k.server.URL(), link, nats.MaxReconnects(-1)))
 	k.t.Cleanup(nc.Close)
 
-	virtual := func(c *fold.Config) {
-		c.HTTP.NoSocket = true
-		c.Store.Memory = &pebblestore.Memory{Bytes: 4 << 20}
-	}
 	db, err := fold.Open(k.ctx, nc, k.dir, admin.Admin, fold.CreateBucket(k.config),
-		fold.Artifacts(), fold.KeptRowsExist(), nodetest.Log(k.t), nodetest.NoBallast, virtual)
+		fold.Artifacts(), nodetest.Log(k.t), nodetest.NoBallast, onVirtualTime)
 	testkit.Must(k.t, err)
 	k.t.Cleanup(func() { testkit.Must(k.t, db.Close()) })
 	k.DB = db

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold"
 	routesv1 "github.com/typedfold/fold/examples/routes/gen/routes/v1"
@@ -41,7 +42,8 @@ func TestAWipedNATSGivesTheCauseAndARemedy(t *testing.T) {
 		}
 	}
 
-	nodetest.Open(t, wiped, "", fold.InMemory(), nodetest.Create)
+	js := testkit.Value(jetstream.New(nodetest.Connect(t, wiped)))
+	testkit.Value(js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "test"}))
 	awaitHint(t, db, "copy the rows of another environment")
 	_, err := db.Tables.Site.Put(ctx, nodetest.Shop)
 	if hint := fold.Hint(err); !strings.Contains(hint, "adopt-log") || strings.Contains(hint, "catches up") {

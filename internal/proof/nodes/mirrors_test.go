@@ -169,7 +169,7 @@ func TestMutateOfAKeptRowOnAMirrorOfAFilteredMirror(t *testing.T) {
 		h := newVirtualHub(t, jetstream.StreamConfig{MaxAge: time.Minute}, ">")
 		h.mirror("region", "hub", "$KV.hub.site.acme.>")
 		h.mirror("test", "region", "")
-		db := h.open(h.server.Route(), t.TempDir(), fold.Artifacts(), fold.KeptRowsExist())
+		db := h.open(h.server.Route(), t.TempDir(), fold.Artifacts())
 
 		h.put("acme", "kept")
 		h.put("other", "filtered")
@@ -202,7 +202,7 @@ func TestMutateOfAKeptRowWaitsForAMirrorThatLags(t *testing.T) {
 						copy(p, bytes.ReplaceAll(p, []byte(`"lag":0`), []byte(`"lag":7`)))
 					}
 				}
-				db := h.open(h.server.Tap(nil, addLag), t.TempDir(), fold.Artifacts(), fold.KeptRowsExist())
+				db := h.open(h.server.Tap(nil, addLag), t.TempDir(), fold.Artifacts())
 				h.pass(2 * time.Minute)
 				h.keepBusy(50 * time.Millisecond)
 				testkit.Value(db.Tables.Site.Put(h.ctx, nodetest.Shop))

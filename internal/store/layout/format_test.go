@@ -64,6 +64,7 @@ func TestFormatOfFileNames(t *testing.T) {
 		"starting":        layout.StartingFile,
 		"render":          layout.RenderFile,
 		"mirror.json":     layout.MirrorFile,
+		"lacks-rows.json": layout.LackFile,
 		"ballast":         layout.BallastFile,
 		"fold.sock":       layout.SocketFile,
 		"artifacts":       layout.ArtifactsFolder,

@@ -24,7 +24,7 @@ func Example_artifactsOutsideNATS() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	db, err := fold.Open(ctx, nc, data, routesv1fold.Edge, fold.Artifacts(store), fold.KeptRowsExist())
+	db, err := fold.Open(ctx, nc, data, routesv1fold.Edge, fold.Artifacts(store))
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -37,7 +37,7 @@ func Example_artifactsInNATS() {
 	ctx, nc, data, stop := sandbox.Start("edge")
 	defer stop()
 
-	db, err := fold.Open(ctx, nc, data, routesv1fold.Edge, fold.Artifacts(), fold.KeptRowsExist())
+	db, err := fold.Open(ctx, nc, data, routesv1fold.Edge, fold.Artifacts())
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -1,0 +1,69 @@
+package kept
+
+import (
+	"context"
+	"errors"
+	"slices"
+)
+
+// questionBytes limits the keys of one question. A server's max_payload is rarely lower than 64 KiB.
+const questionBytes = 32 << 10
+
+// ErrNoAnswer means that no node has answered a question.
+var ErrNoAnswer = errors.New("no node has told which evicted rows it keeps")
+
+// Search finds the old rows with some keys and under some prefixes. Each page may come from another node.
+type Search struct {
+	Old
+	Keys, Prefixes []string
+	OnlyKeys       bool
+}
+
+// Ask sends a question to one node.
+type Ask func(context.Context, *Question) (Answer, error)
+
+// Run passes each answer to visit, until that returns false.
+func (s Search) Run(ctx context.Context, ask Ask, visit func(Answer) (more bool)) error {
+	// Sorted, the keys of one scope are together.
+	for keys := slices.Compact(slices.Sorted(slices.Values(s.Keys))); len(keys) > 0; {
+		q := &Question{Old: s.Old, Keys: firstKeys(keys), OnlyKeys: s.OnlyKeys}
+		a, err := ask(ctx, q)
+		if err != nil || !visit(a) {
+			return err
+		}
+
+		answered := len(q.Keys)
+		if a.Last != "" {
+			answered = slices.Index(q.Keys, a.Last) + 1
+		}
+		if answered == 0 {
+			return ErrNoAnswer
+		}
+		keys = keys[answered:]
+	}
+
+	for _, prefix := range s.Prefixes {
+		for q := (&Question{Old: s.Old, Prefix: prefix, OnlyKeys: s.OnlyKeys}); ; {
+			a, err := ask(ctx, q)
+			if err != nil || !visit(a) {
+				return err
+			}
+			if a.Last == "" {
+				break
+			}
+			q.After = a.Last
+		}
+	}
+	return nil
+}
+
+// firstKeys returns as many keys as fit in a question, and at least one.
+func firstKeys(keys []string) []string {
+	size := 0
+	for i, key := range keys {
+		if size += len(key) + len(`"",`); i > 0 && size > questionBytes {
+			return keys[:i]
+		}
+	}
+	return keys
+}

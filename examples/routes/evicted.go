@@ -18,17 +18,7 @@ import (
 	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
 )
 
-const artifactsUsage = "exchange the routes and claims that the bucket has evicted with the other nodes"
-
 var errIncomplete = errors.New("the bucket may have evicted routes and claims, and no router has supplied all of them")
-
-// artifactsIf returns the option that every node of the bucket edge needs if that evicts.
-func artifactsIf(on bool) fold.Option {
-	if on {
-		return fold.Artifacts()
-	}
-	return func(*fold.Config) {}
-}
 
 // edgeTables are the routes and the claims.
 type edgeTables struct {
@@ -45,7 +35,7 @@ func (c controlFlags) runOnNode(
 	})
 	log := slog.New(slog.NewTextHandler(stderr, &slog.HandlerOptions{Level: slog.LevelError}))
 	auditSoon := func(c *fold.Config) { c.Repair.AuditEvery = time.Second } // hasAllRows may wait for an audit
-	db, err := fold.Open(ctx, nc, dir, schema, fold.Artifacts(), fold.KeptRowsExist(), fold.Logger(log), auditSoon)
+	db, err := fold.Open(ctx, nc, dir, schema, fold.Logger(log), auditSoon)
 	if err != nil {
 		return err
 	}
@@ -56,7 +46,7 @@ func (c controlFlags) runOnNode(
 		return err
 	}
 	if !complete {
-		fmt.Fprintf(stderr, "warning: %v; the routers need --artifacts\n", errIncomplete)
+		fmt.Fprintln(stderr, "warning:", errIncomplete)
 	}
 
 	rows := nodeRows{db}

@@ -130,7 +130,7 @@ func (n node) issuer(ctx context.Context, ca *authority) (err error) {
 	is := issuer{issue: ca.issue}
 	opts := []fold.Option{createBucket, fold.Logger(n.log)}
 	onlyDomains := fold.Scope(domainsv1fold.DomainAll().String())
-	edgeOpts := append(opts, onlyDomains, artifactsIf(n.artifacts))
+	edgeOpts := append(opts, onlyDomains)
 	is.domains, err = fold.Open(ctx, n.nc, filepath.Join(n.dir, "edge"), domainsv1fold.Edge, edgeOpts...)
 	if err != nil {
 		return err
@@ -156,7 +156,6 @@ func runIssuer(ctx context.Context, args []string, stdout, stderr io.Writer) err
 	n := node{stdout: stdout, log: slog.New(slog.NewTextHandler(stderr, nil))}
 	server := quickstart.NATS{Name: "routes-issuer"}
 	fs := n.flags(&server, stderr)
-	fs.BoolVar(&n.artifacts, "artifacts", false, artifactsUsage)
 	certFile := fs.String("ca-cert", "", "PEM `file` with the authority's certificate (required)")
 	keyFile := fs.String("ca-key", "", "PEM `file` with the authority's private key (required)")
 	if err := fs.Parse(args); err != nil {

@@ -32,7 +32,6 @@ type node struct {
 	log       *slog.Logger
 
 	probeEvery time.Duration // of a controller; 0 for never
-	artifacts  bool          // of a controller or an issuer
 }
 
 // edge keeps a tunnel registered for each SERVICE=ADDRESS until ctx ends or the process dies.
@@ -136,7 +135,6 @@ func runNode(ctx context.Context, command string, args []string, stdout, stderr 
 	role := node.edge
 	if command == "controller" {
 		role = node.controller
-		fs.BoolVar(&n.artifacts, "artifacts", false, "with --probe, "+artifactsUsage)
 		fs.DurationVar(&n.probeEvery, "probe", 0, "probe the origin of each fixed route at this `interval`, and write the route's field healthy (default: never)")
 	}
 	args, err = quickstart.ParseArgs(fs, args)

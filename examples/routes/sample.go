@@ -27,9 +27,7 @@ import (
 
 // startSample fills the embedded server: two origins, routes to them, an edge node, a controller and an issuer.
 // Call stop even after an error.
-func startSample(
-	ctx context.Context, nc *nats.Conn, dir string, artifacts bool, log *slog.Logger,
-) (stop func(), err error) {
+func startSample(ctx context.Context, nc *nats.Conn, dir string, log *slog.Logger) (stop func(), err error) {
 	red, blue := origin("red"), origin("blue")
 	var nodes sync.WaitGroup
 	running, cancel := context.WithCancel(context.WithoutCancel(ctx))
@@ -37,7 +35,6 @@ func startSample(
 	start := func(name string, role func(node, context.Context) error, pairs map[string]string) {
 		nodes.Go(func() {
 			n := node{nc: nc, name: name, dir: dir + "/" + name, ttl: 10 * time.Second, pairs: pairs, stdout: io.Discard, log: log}
-			n.artifacts = artifacts
 			if err := role(n, running); err != nil && running.Err() == nil {
 				log.Error("sample: a node has ended", "name", name, "err", err)
 			}

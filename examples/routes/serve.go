@@ -44,9 +44,10 @@ func serve(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 		"with --join, the `name` of this node, unique in the fleet (default: the host's name)")
 	forgetAfter := fs.Duration("forget-after", 0, "with --join, how long the fleet waits for this node after its last heartbeat; only another running node then removes it (default: until it is back)")
 	strict := fs.Bool("strict-readiness", false, "with --join, fail /readyz and all requests whenever fold wait could pass without this node")
-	artifacts := fs.Bool("artifacts", false, artifactsUsage)
+	artifacts := fs.Bool("artifacts", false,
+		"keep an export of the routes in NATS, for a bucket that evicts and has over 64 MiB of them")
 	maxAge := fs.Duration("max-age", 0,
-		"with --artifacts, the `age` at which the embedded server evicts routes and claims (default: never)")
+		"the `age` at which the embedded server evicts routes and claims (default: never)")
 	if err := quickstart.ParseFlags(fs, args); err != nil {
 		return err
 	}
@@ -58,8 +59,8 @@ func serve(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	if *certs != "" && *tlsAddr == "" {
 		return errors.New("--certs needs --tls")
 	}
-	if *maxAge != 0 && (!*artifacts || server.Server != "") {
-		return errors.New("--max-age needs --artifacts, and the embedded server")
+	if *maxAge != 0 && server.Server != "" {
+		return errors.New("--max-age needs the embedded server")
 	}
 	log := slog.New(slog.NewTextHandler(stderr, nil))
 	opts := []fold.Option{fold.Logger(log), createBucket, fold.Overlap()}
@@ -81,7 +82,10 @@ func serve(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 			return err
 		}
 		defer func() { err = errors.Join(err, admin.Shutdown(*grace)) }()
-		edgeOpts := []fold.Option{artifactsIf(*artifacts), func(c *fold.Config) { c.NATS.MaxAge = *maxAge }}
+		edgeOpts := []fold.Option{func(c *fold.Config) { c.NATS.MaxAge = *maxAge }}
+		if *artifacts {
+			edgeOpts = append(edgeOpts, fold.Artifacts())
+		}
 		r, err := router.Open(ctx, nc, cmp.Or(*data, tmp+"/edge"), log, slices.Concat(opts, edgeOpts)...)
 		if err != nil {
 			return err
@@ -96,7 +100,7 @@ func serve(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 			}
 		}
 		if embedded != "" {
-			stop, err := startSample(ctx, nc, tmp, *artifacts, log)
+			stop, err := startSample(ctx, nc, tmp, log)
 			defer stop()
 			if err != nil {
 				return err

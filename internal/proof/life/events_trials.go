@@ -16,7 +16,7 @@ var trialLane = trials(
 	"overwrite a write on its way", "write a large batch", "fail a derived value", "fail a call of Reconcile",
 	"purge a marker", "expire a cursor", "re-create a bucket", "add a table", "fill a disk", "open a store twice",
 	"stop a slow leader", "silence a leader", "elect a node that is behind", "silence an owner", "roll out an enum value",
-	"forget a strict node",
+	"forget a strict node", "replace every node",
 )
 
 func trials(names ...string) (lane []event) {

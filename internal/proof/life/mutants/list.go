@@ -61,6 +61,11 @@ var All = []Mutant{
 		Event: "purge a marker", Check: "an audit finds a delete whose marker was purged",
 	},
 	{
+		Name: "handover", Guarantee: "Evicted rows", Fault: "a node without the option passes no rows on",
+		File: "internal/node/heal/standby.go", At: "func WhenRowsAreKept(", Then: "return",
+		Event: "replace every node", Check: "a fleet with default options keeps its rows through a rollout",
+	},
+	{
 		Name: "scope", Guarantee: "Scope", Fault: "the scope is ignored",
 		File: "options.go", At: "func Scope(", Then: "return func(*Config) {}",
 		Event: "deploy", Check: "no row outside the scope is read",

@@ -31,6 +31,7 @@ const (
 	AfterNewTable       Question = "with the new table"
 	AfterRollout        Question = "after the rollout"
 	AfterRollback       Question = "after the rollback"
+	AfterReplacing      Question = "after the last node was replaced"
 	AfterForgetting     Question = "after the wait"
 	OnAFullDisk         Question = "on the full disk"
 	OnASecondOpen       Question = "at the second Open"

@@ -26,6 +26,7 @@ var trials = map[string]func(*trial){
 	"re-create a bucket":           recreateBucket,
 	"add a table":                  addTable,
 	"roll out an enum value":       rollOutEnumValue,
+	"replace every node":           replaceEveryNode,
 	"fill a disk":                  fillDisk,
 	"open a store twice":           openTwice,
 	"stop a slow leader":           stopSlowLeader,

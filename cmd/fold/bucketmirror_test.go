@@ -100,3 +100,37 @@ func TestBucketMendsAMirror(t *testing.T) {
 	site.expect(1, "check edge --fix", "loses rows after 1h", "--fix --max-age 2h0m0s")
 	site.expect(0, "check edge --fix --max-age 2h0m0s")
 }
+
+func TestNewBucketsAndMirrorsGetThreeReplicasInACluster(t *testing.T) {
+	t.Parallel()
+	srv := natstest.NewCluster(t, 3, natstest.Options{Domain: "hub", Tune: func(o *server.Options) {
+		o.LeafNode.Host, o.LeafNode.Port = "127.0.0.1", -1
+	}}).Servers[0]
+	leafPort := testkit.Value(natstest.Raw(srv).Varz(nil)).LeafNode.Port
+	siteOptions := natstest.Options{Domain: "site", Tune: func(o *server.Options) {
+		o.ServerName = "site-" + o.ServerName
+		if o.Cluster.Name != "" {
+			o.Cluster.Name = "site"
+		}
+		remote := &url.URL{Scheme: "nats", Host: fmt.Sprint("127.0.0.1:", leafPort)}
+		o.LeafNode.Remotes = []*server.RemoteLeafOpts{{URLs: []*url.URL{remote}}}
+	}}
+	hub, site := newDesk(t, srv.URL()), newDesk(t, natstest.NewCluster(t, 3, siteOptions).Servers[0].URL())
+	testkit.Retry(t, func() error {
+		_, err := site.js.Conn().Request("$JS.hub.API.INFO", nil, time.Second)
+		return err
+	})
+
+	hub.expect(0, "create edge --with permit")
+	hub.expect(0, "create one --replicas 1 --with none")
+	site.expect(0, "create far --domain hub --with none")
+	site.expect(0, "create edge --mirror-domain hub --with none")
+	for stream, want := range map[string]int{"KV_edge": 3, "KV_edge-permit": 3, "KV_one": 1, "KV_far": 3} {
+		if got := hub.info(stream).Config.Replicas; got != want {
+			t.Errorf("%s has %d replicas, want %d", stream, got, want)
+		}
+	}
+	if got := site.info("KV_edge").Config.Replicas; got != 3 {
+		t.Errorf("the mirror has %d replicas, want 3", got)
+	}
+}

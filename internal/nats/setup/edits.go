@@ -138,7 +138,10 @@ func fitCluster(versions []string, c *config, want Settings) (Settings, error) {
 		case c.AllowAtomicPublish && before(version, 12, 0):
 			return nil, refuse(hint, "a server of the cluster runs nats-server %s, which has no batches", version)
 		case before(version, 12, 0):
-			want = Settings{"ttls": want["ttls"], "batches": "false"}
+			want = Settings{"ttls": want["ttls"], "batches": "false", "replicas": want["replicas"]}
+		}
+		if before(version, 12, 1) && want["replicas"] == "" { // the server that answers may be a later one
+			want = Settings{"ttls": want["ttls"], "batches": want["batches"], "replicas": "1"}
 		}
 	}
 	return want, nil

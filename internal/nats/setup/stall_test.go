@@ -20,7 +20,7 @@ func (s shop) newSite(filter string) shop {
 	c := site.mirrorConfig(MirrorOf(s.name, ""), &testkit.Value(s.info(testkit.Context(s))).Config)
 	c.Mirror.FilterSubject = filter
 	c.MaxMsgs = 3
-	testkit.Must(s, site.createMirror(testkit.Context(s), c))
+	testkit.Must(s, site.createMirror(testkit.Context(s), c, nil))
 	return site
 }
 

@@ -3,7 +3,6 @@ package main
 import (
 	"errors"
 	"os"
-	"strings"
 	"testing"
 	"time"
 
@@ -55,26 +54,28 @@ func TestRestoreRepeatsPurges(t *testing.T) {
 	}
 }
 
-func TestPutBackWarnsOfLostTTLs(t *testing.T) {
+func TestPutBackGivesARowTheRestOfItsTTL(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, natskv.BucketConfig{MessageTTL: natskv.Required}, natstest.Options{})
 	ctx := testkit.Context(t)
-	w.put(t, "a", "b", "c", "d")
-	for _, key := range []string{"route.t.a", "route.t.b", "route.t.c"} {
-		testkit.Value(w.bucket.Put(ctx, key, w.entry(t, key).Value, kv.PutOptions{TTL: time.Hour}))
+	w.put(t, "a", "b", "ends")
+	for key, ttl := range map[string]time.Duration{"route.t.a": time.Hour, "route.t.ends": time.Second} {
+		testkit.Value(w.bucket.Put(ctx, key, w.entry(t, key).Value, kv.PutOptions{TTL: ttl}))
 	}
 	node, dir := w.serve(t, storePebble, t.TempDir(), withJournal)
 	testkit.Must(t, node.Close())
-	w.remove(t, "route.t.a", "route.t.b", "route.t.d")
+	w.remove(t, "route.t.a", "route.t.b")
+	testkit.Eventually(t, "the value expires", func() bool {
+		_, err := w.bucket.Get(ctx, "route.t.ends")
+		return errors.Is(err, kv.ErrKeyNotFound)
+	})
 
-	if out := w.expect(t, cli.ExitOK, "put-back", dir, "route.t.d", "--dry-run"); strings.Contains(out, "warning") {
-		t.Errorf("got a warning for a row without a TTL, want none:\n%s", out)
+	holdsAll(t, w.expect(t, cli.ExitOK, "put-back", dir, "--yes"), "Wrote 2 of")
+	if got := w.entry(t, "route.t.a").TTL; got <= 0 || got >= time.Hour {
+		t.Errorf("got the TTL %v, want the rest of an hour", got)
 	}
 
-	const warning = "2 rows lose their TTL"
-	holdsAll(t, w.expect(t, cli.ExitUsage, "put-back", dir), warning) // stops at the question
-	holdsAll(t, w.expect(t, cli.ExitOK, "put-back", dir, "--yes"), warning, "Wrote 3 of")
-	if got := w.entry(t, "route.t.a").TTL; got != 0 {
-		t.Errorf("got the TTL %v, want none", got)
-	}
+	testkit.Must(t, w.js.DeleteKeyValue(ctx, "test"))
+	w.create(t, natskv.BucketConfig{MessageTTL: natskv.Off})
+	holdsAll(t, w.expect(t, cli.ExitOK, "put-back", dir, "--yes"), "1 row loses its TTL", "Wrote 2 of")
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/access/v1/accessv1fold"
+	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/kv"
@@ -124,7 +125,9 @@ func TestRevokingAKeyThatOnlyNodesHave(t *testing.T) {
 		return held.Revision != 0
 	}
 	w.expect("put Route --wait {tenant: t, domain: a}", cli.ExitOK)
-	w.expect("put Route --ttl 1s {tenant: t, domain: a}", cli.ExitOK, "on_age_out")
+	config := testkit.Value(w.js.Stream(t.Context(), "KV_test")).CachedInfo().Config
+	config.MaxAge, config.Duplicates = time.Second, time.Second
+	testkit.Value(w.js.UpdateStream(t.Context(), config))
 	testkit.Eventually(t, "the value expires", func() bool {
 		_, err := w.bucket.Get(t.Context(), key)
 		return errors.Is(err, kv.ErrKeyNotFound)
@@ -145,25 +148,25 @@ func TestRestoringATTLWarnsIfTheTableKeepsRows(t *testing.T) {
 	db, err := fold.Open(testkit.Context(t), w.js.Conn(), dir, ft.Test, fold.Logger(slog.New(slog.DiscardHandler)))
 	testkit.Must(t, err)
 	t.Cleanup(func() { testkit.Must(t, db.Close()) })
-	write := func(command string) {
-		w.expect(command, cli.ExitOK)
-		testkit.Must(t, db.Sync(testkit.Context(t)))
+	write := func(ttl time.Duration) uint64 {
+		row := &foldtestv1.RouteMeta{Tenant: "t", Domain: "a", Note: ttl.String()}
+		return testkit.Value(db.With(fold.WithTTL(ttl)).RouteMeta.Put(testkit.Context(t), row)).Seq()
 	}
-	write("put Route --ttl 1h {tenant: t, domain: a}")
-	first, err := w.bucket.Get(testkit.Context(t), "route.t.a")
-	testkit.Must(t, err)
-	write("put Route --ttl 2h {tenant: t, domain: a, node_id: new}")
-	const warning = "after the TTL: route.t.a; to make them drop expired rows, set on_age_out"
-	w.expect(fmt.Sprintf("revert %s --to %d --dry-run", dir, first.Version.Seq()), cli.ExitOK, warning)
+	first := write(time.Hour)
+	write(2 * time.Hour)
+	const warning = "after the TTL: route.t.a.meta; to make them drop expired rows, remove on_age_out"
+	w.expect(fmt.Sprintf("revert %s --to %d --dry-run", dir, first), cli.ExitOK, warning)
 
 	testkit.Must(t, db.Close())
-	w.expect("delete Route tenant=t domain=a", cli.ExitOK)
+	w.remove(t, "route.t.a.meta")
 	w.expect("restore-bucket "+dir+" --overwrite --yes", cli.ExitOK, warning)
 }
 
 func TestEditWarnsOfATTLThatNodesIgnore(t *testing.T) {
 	w := newRowWorld(t)
-	w.expect("put Route --ttl 1h {tenant: t, domain: a, node_id: one}", cli.ExitOK)
+	keeping := strings.Replace(rowSchema, "validate: true", "on_age_out: ON_AGE_OUT_KEEP", 1)
+	w.file("proto/rows/v1/rows.proto", keeping)
+	w.expect("put Route --ttl 1h {tenant: t, domain: a, node_id: one}", cli.ExitOK, "on_age_out")
 	w.sed("s/one/two/")
 	w.expect("edit Route tenant=t domain=a", cli.ExitOK, "on_age_out")
 }

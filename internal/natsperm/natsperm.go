@@ -125,6 +125,17 @@ func Watch(ctx context.Context, nc *nats.Conn, subjects ...string) (_ context.Co
 	return listenerOf(nc).watch(ctx, subjects)
 }
 
+// WatchQuietly is Watch, but keeps those denials from the connection's own error handler.
+func WatchQuietly(ctx context.Context, nc *nats.Conn, subjects ...string) (_ context.Context, stop func()) {
+	l := listenerOf(nc)
+	ctx, unwatch := l.watch(ctx, subjects)
+	l.quiet.Store(&subjects, subjects)
+	return ctx, func() {
+		unwatch()
+		l.quiet.Delete(&subjects)
+	}
+}
+
 // Cause returns the denial that ended ctx if there is one and err is not nil. Otherwise it returns err.
 func Cause(ctx context.Context, err error) error {
 	if denied, ok := context.Cause(ctx).(*Error); ok && err != nil {
@@ -139,6 +150,7 @@ type listener struct {
 	next    nats.ErrHandler // the handler that the connection had before
 	replies string
 	local   sync.Map // see Local
+	quiet   sync.Map // has the subjects of each call of WatchQuietly
 	limit   resubscriber
 
 	mu        sync.Mutex
@@ -198,9 +210,17 @@ func (l *listener) handle(nc *nats.Conn, sub *nats.Subscription, err error) {
 	if nc == l.nc {
 		l.report(err)
 	}
-	if l.next != nil {
+	if l.next != nil && !l.isQuiet(err) {
 		l.next(nc, sub, err)
 	}
+}
+
+func (l *listener) isQuiet(err error) (found bool) {
+	denied := parse(l.nc, err)
+	for _, subjects := range l.quiet.Range {
+		found = found || (denied != nil && slices.Contains(subjects.([]string), denied.Subject))
+	}
+	return found
 }
 
 // report ends the waits that err denies.

@@ -1,11 +1,13 @@
 package follower
 
 import (
+	"strings"
 	"time"
 
 	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/internal/fold/kept"
 	"github.com/typedfold/fold/internal/machine"
+	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -58,12 +60,17 @@ func (f *Follower) HasSource() bool {
 	return keeps
 }
 
-// KeepsRow reports whether a key is of a table that keeps its evicted rows.
-func (f *Follower) KeepsRow(key string) bool { return f.cfg.Keeps != nil && f.cfg.Keeps(key) }
+// TablePatterns returns the key patterns of the tables that keep evicted rows, and of those that drop them.
+func (f *Follower) TablePatterns() (kept, dropped []string) {
+	return f.cfg.KeptTables, strings.Fields(f.cfg.MirroredID)
+}
 
-// LacksRow reports whether the store would keep a row at key, and is known to have none.
+// StoresRow reports whether the store keeps an evicted row at key, as it also does for a key of no table.
+func (f *Follower) StoresRow(key string) bool { return f.cfg.Tables.KindOf(key) == protocol.RowKept }
+
+// LacksRow reports whether a table would keep a row at key, and the store is known to have none.
 func (f *Follower) LacksRow(key string) bool {
-	if !f.KeepsRow(key) || !f.cfg.Scope.Contains(key) {
+	if f.cfg.Keeps == nil || !f.cfg.Keeps(key) || !f.cfg.Scope.Contains(key) {
 		return false
 	}
 	_, found, err := store.RowHeader(f.cfg.Store, key)

@@ -110,3 +110,9 @@ func (f *Follower) warnOfOutage(what string, err error, attrs ...any) {
 	}
 	f.cfg.Logger.Warn("fold: "+what, append([]any{"err", err}, attrs...)...)
 }
+
+// NoteConnectionClosed records that the fold can never reach its log again, although a new process could.
+func (f *Follower) NoteConnectionClosed() { f.connectionClosed.Store(true) }
+
+// ConnectionClosed reports whether NoteConnectionClosed was called.
+func (f *Follower) ConnectionClosed() bool { return f.connectionClosed.Load() }

@@ -26,7 +26,7 @@ type Step struct {
 	// Written is the revision of the write, or 0.
 	Written uint64
 
-	expires time.Time // when Then would have expired, if its table drops rows
+	expires time.Time // when Then would have expired, if nodes would have removed it then
 	spared  bool      // the Selection leaves the key out
 	undated bool      // the row was purged, and it is unknown whether that was before Until
 }
@@ -37,12 +37,15 @@ func (s *Step) OutlivesTTL() bool {
 }
 
 // expiry returns when the row that c replaced would have gone, or zero for never.
-func expiry(c *Change, log kv.LogInfo) time.Time {
-	if !c.Drops {
+func (p *Plan) expiry(c *Change) time.Time {
+	if !p.expires(c) {
 		return time.Time{}
 	}
-	return agesOut(&c.Old, log)
+	return agesOut(&c.Old, p.Log)
 }
+
+// expires reports whether nodes remove the row that c replaced when its value ages out.
+func (p *Plan) expires(c *Change) bool { return c.Drops || p.h.ending.Ends(c.Key, c.Old.TTL) }
 
 // agesOut returns when a value leaves the bucket by its age, or zero for never.
 func agesOut(v *Value, log kv.LogInfo) time.Time {

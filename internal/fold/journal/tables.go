@@ -5,7 +5,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/protocol"
+	"github.com/typedfold/fold/runtime/store"
 )
 
 // Table describes a table whose changes are recorded.
@@ -38,6 +40,22 @@ func (t *Table) Matches(key string) bool {
 func (t *Table) among(patterns []string) bool {
 	return slices.ContainsFunc(patterns, func(p string) bool { return shape(p) == shape(t.Pattern) })
 }
+
+// Ending has the tables of a store that keep evicted rows, but not beyond a row's own TTL.
+type Ending []Table
+
+// EndingOf returns them as the store's last program has recorded them.
+func EndingOf(g store.Getter) (Ending, error) {
+	patterns, err := layout.EndsWithTTL(g)
+	var all Ending
+	for _, pattern := range patterns {
+		all = append(all, Table{Pattern: pattern})
+	}
+	return all, err
+}
+
+// Ends reports whether the row at key goes when a TTL ends. ttl is not positive for a row without one.
+func (e Ending) Ends(key string, ttl time.Duration) bool { return ttl > 0 && tableOf(e, key) != nil }
 
 // tableOf returns the first table that matches a key, or nil.
 func tableOf(tables []Table, key string) *Table {

@@ -78,7 +78,7 @@ func (q *Question) IsFor(scope kv.Scope) bool {
 type Holder struct {
 	Rows  store.Getter
 	Scope kv.Scope
-	// Keeps reports whether a key is of a table that keeps its evicted rows.
+	// Keeps reports whether the store keeps the evicted row of a key.
 	Keeps func(key string) bool
 	// UnmarkedTo is as for Read.
 	UnmarkedTo uint64

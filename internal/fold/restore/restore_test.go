@@ -227,3 +227,22 @@ func encodeRoute(s *site, domain, node string) string {
 	testkit.Must(s, err)
 	return string(value)
 }
+
+func TestAKeptRowEndsWithItsTTL(t *testing.T) {
+	withSite(t, "test", kv.Scope{}, func(s *site) {
+		s.routes(s.log, "first=1")
+		backup := s.log.Clone()
+		s.put(s.log, "route.t.long", encodeRoute(s, "long", "1"), time.Hour)
+		s.put(s.log, "route.t.short", encodeRoute(s, "short", "1"), time.Minute)
+		path := s.store.Info().Path
+		testkit.Must(s, s.fold.Close())
+		time.Sleep(10 * time.Minute)
+
+		s.store = testkit.Value(logstore.Open(path, logstore.Options{ReadOnly: true}))
+		defer func() { testkit.Must(s, s.store.Close()) }()
+		writes := s.want(backup, Options{}, "add:long")
+		if ttl := writes["route.t.long"].New.TTL; ttl.Round(time.Minute) != 50*time.Minute {
+			s.Errorf("got the TTL %v, want 50m", ttl)
+		}
+	})
+}

@@ -85,6 +85,9 @@ func (a *Artifacts) ask(ctx context.Context, s *series, log int64, group, name s
 		Subject: a.subject(s, log, group), Reply: natsperm.ExportReply(a.Bucket) + rand.Text(),
 		Header: nats.Header{placeHeader: {string(a.place())}}, Data: []byte(name),
 	}
+	if name != noArtifact && name != announcement {
+		setKeeps(msg.Header, a.Source.keptTables())
+	}
 	_, err = request(ctx, a.JS.Conn(), msg, func(m *nats.Msg) bool {
 		r = reply{came: true, text: string(m.Data), place: placeOf(m), refusal: m.Header.Get(refusalHeader)}
 		return true

@@ -35,6 +35,7 @@ func TestFormatOfExports(t *testing.T) {
 		{"the header with a node's place", placeHeader, "Fold-Artifacts"},
 		{"the places", fmt.Sprint(nowhere, " ", inNATS, " ", elsewhere), "none nats elsewhere"},
 		{"the header with a refusal", refusalHeader, "Fold-Refusal"},
+		{"the header with the tables that an asker keeps", keepsHeader, "Fold-Keeps"},
 		{"the marks of hand-overs", handOverMarks(e.own), "edge.handovers/"},
 		{"the groups that answer questions", rowsOfComplete + " " + rowsOfAny + " " + rowsOfScopes,
 			"rows-0 rows-any rows-scoped"},
@@ -126,7 +127,7 @@ func TestFormatOfTurns(t *testing.T) {
 }
 
 func TestFormatOfTheLackFile(t *testing.T) {
-	l := lack{Log: 1, Old: kept.Old{UpTo: 2, WrittenBefore: 3}, Key: "k", Why: "w", Incomplete: true}
-	const want = `{"log":"1","up_to":"2","written_before":"3","key":"k","why":"w","incomplete":true}`
+	l := lack{Log: 1, Old: kept.Old{UpTo: 2, WrittenBefore: 3}, Key: "k", Why: "w", Series: "s", Incomplete: true}
+	const want = `{"log":"1","up_to":"2","written_before":"3","key":"k","why":"w","series":"s","incomplete":true}`
 	testkit.Released(t, "the file lacks-rows.json", testkit.Value(json.Marshal(l)), want)
 }

@@ -102,9 +102,14 @@ func (r *remover) list(ctx context.Context) error {
 
 // hasPurged reports whether the node has applied the purge of a secret after the artifact's revision.
 func (r *remover) hasPurged(name string) bool {
+	return follower.Of(r.fold).PurgedSecret() > revisionOf(name)
+}
+
+// revisionOf returns the revision in an artifact's name, or 0.
+func revisionOf(name string) uint64 {
 	digits, _, _ := strings.Cut(name, "-")
-	revision, _ := strconv.ParseUint(digits, 16, 64) // 0 makes any purge count
-	return follower.Of(r.fold).PurgedSecret() > revision
+	revision, _ := strconv.ParseUint(digits, 16, 64)
+	return revision
 }
 
 // remove leaves the pointer, which must never move back.

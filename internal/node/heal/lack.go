@@ -25,10 +25,16 @@ import (
 //
 // The peer must name such a row, in a table that the new node keeps too. So nothing waits for a large store whose rows
 // are all in the bucket, and a release whose tables drop evicted rows rolls out. Only a new node begins to wait, so
-// that the return of one old node can't make a serving fleet unready.
+// that the return of one old node can't make a fleet unready that has long been serving.
 
 // lackEvery is how often a waiting node asks its peers again. A thousand such nodes ask 200 times a second.
 var lackEvery = task.Pace{Least: time.Second, Share: 5 * time.Millisecond}
+
+// A node waits again if a peer with the rows returns within lackReturn, as after a restart. It asks every returnEvery.
+const lackReturn, returnEvery = time.Hour, 5 * time.Second
+
+// refusal is the reply of a peer in a series that does not hand its store over.
+type refusal struct{ why, series string }
 
 // lack describes the rows that a node waits for. It is the content of layout.LackFile.
 type lack struct {
@@ -37,8 +43,9 @@ type lack struct {
 	kept.Old
 	// Key is that of one such row.
 	Key string `json:"key"`
-	// Why is the peer's refusal. Incomplete is true if that peer may lack other rows itself.
+	// Why is the peer's refusal, and Series the key of its artifacts. Incomplete is true if it may lack rows itself.
 	Why        string `json:"why"`
+	Series     string `json:"series"`
 	Incomplete bool   `json:"incomplete,omitempty"`
 }
 
@@ -57,7 +64,7 @@ func (s *Source) Attach(f *follower.Follower) {
 }
 
 // checkLack makes a node without rows wait if a peer that has refused an export keeps a row that the bucket lacks.
-func (s *Source) checkLack(ctx context.Context, refusal string) {
+func (s *Source) checkLack(ctx context.Context, refused refusal) {
 	f := s.follower.Load()
 	if f == nil || s.a.Dir == "" { // it only checks whether it could replace its store, or has none on disk
 		return
@@ -67,17 +74,21 @@ func (s *Source) checkLack(ctx context.Context, refusal string) {
 		return
 	}
 
-	l := &lack{Log: transport.End(info).Log, Old: kept.SurelyEvicted(info), Why: refusal}
+	l := &lack{Log: transport.End(info).Log, Old: kept.SurelyEvicted(info), Why: refused.why, Series: refused.series}
 	if l.Key, l.Incomplete = s.findLacked(ctx, f, l, nil, s.prefixes(), nil); l.Key == "" {
 		return
 	}
-	text, _ := json.Marshal(l)                // none of its types can fail
-	_ = owner.WriteFile(s.a.lackPath(), text) // without the file, only a restart ends the wait too early
+	s.saveLack(l)
 	s.beginLack(f, l)
 }
 
+func (s *Source) saveLack(l *lack) {
+	text, _ := json.Marshal(l)                // none of its types can fail
+	_ = owner.WriteFile(s.a.lackPath(), text) // without the file, only a restart ends the wait too early
+}
+
 func (s *Source) beginLack(f *follower.Follower, l *lack) {
-	err := &lackError{lack: l, bucket: s.a.Bucket, series: s.a.own.key, place: s.a.place()}
+	err := &lackError{lack: l, bucket: s.a.Bucket, place: s.a.place()}
 	if s.lack.Swap(l) == nil {
 		s.a.Logger.Warn("fold: this node stays unready", "bucket", s.a.Bucket, "why", err, "hint", err.Hint())
 	}
@@ -127,19 +138,38 @@ type lackWatch struct {
 	silent int
 	// asked is when the node has last asked for an export.
 	asked time.Time
+	// left is the wait that has ended because no peer was left, or nil.
+	left *lack
 }
 
 // AwaitLackedRows adds the task that ends a wait for rows. It does nothing until one begins.
 func (a *Artifacts) AwaitLackedRows(f *runtime.Fold) {
 	w, g := &lackWatch{Source: a.Source, f: follower.Of(f), named: time.Now()}, task.Of(f)
-	g.Add(task.Task{Name: "await lacked rows", Wake: []*task.Signal{&w.lackBegan}, Do: func(ctx context.Context) (
-		task.Next, error,
-	) {
+	check := func(ctx context.Context) (task.Next, error) {
 		if l := w.lack.Load(); l != nil && w.goesOn(ctx, l) {
 			return task.After(g.Stretch(lackEvery)), nil
 		}
+		if w.left != nil && w.mayReturn(ctx) {
+			return task.After(returnEvery), nil
+		}
 		return task.Next{}, nil
-	}})
+	}
+	g.Add(task.Task{Name: "await lacked rows", Wake: []*task.Signal{&w.lackBegan}, Do: check})
+}
+
+// mayReturn begins the wait again if a peer has the rows once more. It reports whether to ask again later.
+func (w *lackWatch) mayReturn(ctx context.Context) bool {
+	l := w.left
+	if time.Since(w.named) > lackReturn || layout.Doubt(w.f.Status().PendingAudit) == 0 {
+		w.left = nil
+		return false
+	}
+	if key, _ := w.findLacked(ctx, w.f, l, []string{cmp.Or(w.key, l.Key)}, nil, nil); key != "" {
+		w.left, w.named, w.silent = nil, time.Now(), 0
+		w.saveLack(l)
+		w.beginLack(w.f, l)
+	}
+	return true
 }
 
 // goesOn makes one check, and reports whether the node still waits.
@@ -162,6 +192,7 @@ func (w *lackWatch) goesOn(ctx context.Context, l *lack) bool {
 		w.silent++
 		isAlone := w.silent >= aloneAsks && time.Since(w.named) >= aloneAfter && ctx.Err() == nil
 		if isAlone {
+			w.left = l
 			w.end("fold: no running peer keeps rows that this node lacks any more, so it no longer waits for them")
 		}
 		return !isAlone
@@ -188,8 +219,8 @@ func (w *lackWatch) end(message string) {
 // lackError says why a node waits.
 type lackError struct {
 	*lack
-	bucket, series string
-	place          place
+	bucket string
+	place  place
 }
 
 func (e *lackError) Error() string {
@@ -203,7 +234,10 @@ func (e *lackError) Hint() string {
 	if e.place == elsewhere {
 		url = `"$ARTIFACTS"`
 	}
-	export := fmt.Sprintf("`fold export \"$STORE\" --publish %s --key %s`", url, e.series)
+	export := fmt.Sprintf("`fold export \"$STORE\" --publish %s --key %s`", url, e.Series)
+	if e.place != elsewhere {
+		export = "`fold bucket create " + e.bucket + " --with artifacts` and " + export
+	}
 	if e.Incomplete { // its own export would pass its doubt on, and a running node takes no such artifact
 		export = "`fold confirm \"$STORE\"`"
 		if e.place == elsewhere {
@@ -211,7 +245,7 @@ func (e *lackError) Hint() string {
 		}
 	}
 
-	keep := "export them by running " + export + " with the directory of that peer"
+	keep := "pass them to the nodes that wait now by running " + export + ", where STORE is a ready node's directory"
 	if e.place == nowhere {
 		keep = "deploy the nodes with fold.Artifacts(), or " + keep
 	}

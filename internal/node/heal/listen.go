@@ -3,6 +3,7 @@ package heal
 import (
 	"context"
 	"strings"
+	"sync"
 	"time"
 
 	runtime "github.com/typedfold/fold/runtime"
@@ -25,7 +26,14 @@ func (e *exporter) listen(g *task.Group) (stop func()) {
 	answerer := e.newAnswerer()
 	groups := e.membership(func(m *nats.Msg) reply { return e.accept(answerer.ctx, string(m.Data), placeOf(m)) })
 	busyGroup := e.membership(func(*nats.Msg) reply { return reply{text: e.holder} })
-	rowGroups := &membership{nc: e.JS.Conn(), handle: answerer.handle, queue: e.own.key}
+	rowGroups := &membership{nc: e.JS.Conn(), handle: answerer.handle, queue: e.queue(e.own.key), quiet: true}
+	if e.standby {
+		groups.queue, groups.quiet = e.queue(exporters), true
+	}
+	warnOfRole := sync.OnceFunc(func() {
+		e.Logger.Info("fold: this node can't pass evicted rows on to new nodes", "bucket", e.Bucket,
+			"hint", "if no other node does, give its NATS user the role exporter; see `fold permissions --help`")
+	})
 	check := func(context.Context) (task.Next, error) {
 		barred := e.fold.Barred(condition.Export) != nil // not every condition ends with a signal
 		is := e.role()
@@ -35,6 +43,9 @@ func (e *exporter) listen(g *task.Group) (stop func()) {
 			rowGroups.join(e.rowSubjects(is)...)
 			offer(e.changed, struct{}{})
 			e.wakeRounds.Notify()
+		}
+		if e.standby && groups.isDenied() {
+			warnOfRole()
 		}
 		groups.renew()
 		rowGroups.renew()
@@ -97,10 +108,7 @@ func (e *exporter) accept(ctx context.Context, name string, from place) (r reply
 			r.text = failingText
 			break
 		}
-		if from == inNATS {
-			e.lasting.Store(true)
-		}
-		offer(e.requests, name)
+		offer(e.requests, exportRequest{name: name, lasts: from == inNATS})
 		e.wakeRounds.Notify()
 	}
 	return r
@@ -113,7 +121,13 @@ func (e *exporter) membership(answer func(*nats.Msg) reply) *membership {
 		if !strings.HasPrefix(m.Reply, natsperm.ExportReply(e.Bucket)) {
 			return
 		}
-		r, header := answer(m), nats.Header{placeHeader: {string(e.place())}}
+		header := nats.Header{placeHeader: {string(e.place())}}
+		if e.standby && e.dropsFor(m) {
+			declined := &nats.Msg{Header: header, Data: []byte(failingText)}
+			time.AfterFunc(declineAfter, func() { _ = m.RespondMsg(declined) })
+			return
+		}
+		r := answer(m)
 		if r.refusal != "" {
 			header.Set(refusalHeader, r.refusal)
 		}

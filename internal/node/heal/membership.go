@@ -11,6 +11,9 @@ import (
 	"github.com/typedfold/fold/internal/natsperm"
 )
 
+// exporters is the default of membership.queue.
+const exporters = "exporters"
+
 // denialDelay is how long the server may take to deny a subscription.
 const denialDelay = time.Second
 
@@ -24,6 +27,8 @@ type membership struct {
 	handle nats.MsgHandler
 	// queue names the nodes of which only one gets each message. By default it is all that listen on a subject.
 	queue string
+	// quiet keeps a denial from the connection's error handler, since many roles lack the right on purpose.
+	quiet bool
 
 	subjects []string
 	subs     []*nats.Subscription
@@ -48,14 +53,20 @@ func (m *membership) join(subjects ...string) {
 	}
 
 	m.joined = time.Now()
-	m.permitted, m.unwatch = natsperm.Watch(context.Background(), m.nc, subjects...)
+	watch := natsperm.Watch
+	if m.quiet {
+		watch = natsperm.WatchQuietly
+	}
+	m.permitted, m.unwatch = watch(context.Background(), m.nc, subjects...)
 	for _, subject := range subjects {
-		sub, err := m.nc.QueueSubscribe(subject, cmp.Or(m.queue, "exporters"), m.handle)
+		sub, err := m.nc.QueueSubscribe(subject, cmp.Or(m.queue, exporters), m.handle)
 		if err == nil { // or the connection is closed
 			m.subs = append(m.subs, sub)
 		}
 	}
 }
+
+func (m *membership) isDenied() bool { return m.permitted != nil && m.permitted.Err() != nil }
 
 // renew subscribes again if the server has removed the subscriptions. It must be called every few seconds.
 func (m *membership) renew() {

@@ -39,14 +39,14 @@ const (
 	catchUpWait = replyTimeout / 2
 )
 
-// AskNodes returns a function that asks the nodes which follow a log. Its error matches kept.ErrNoAnswer if none
-// answers, or if the user may not ask.
-func AskNodes(nc *nats.Conn, log kv.LogInfo) kept.Ask {
+// AskNodes returns a function that asks the nodes which follow a log, and drop none of the tables with these key
+// patterns. Its error matches kept.ErrNoAnswer if none answers, or if the user may not ask.
+func AskNodes(nc *nats.Conn, log kv.LogInfo, tables []string) kept.Ask {
 	var subjects []string
 	for _, group := range []string{rowsOfComplete, rowsOfAny, rowsOfScopes} {
 		subjects = append(subjects, subjectOf(log.Bucket, log.Bucket, transport.End(log).Log, group))
 	}
-	return asker{nc: nc, bucket: log.Bucket, subjects: subjects}.ask
+	return asker{nc: nc, bucket: log.Bucket, subjects: subjects, tables: tables}.ask
 }
 
 // askPeers is like AskNodes, but for the peers whose artifacts the node could restore.
@@ -57,7 +57,7 @@ func (a *Artifacts) askPeers(log int64) kept.Ask {
 			subjects = append(subjects, a.subject(s, log, group))
 		}
 	}
-	return asker{nc: a.JS.Conn(), bucket: a.Bucket, subjects: subjects}.ask
+	return asker{nc: a.JS.Conn(), bucket: a.Bucket, subjects: subjects, tables: a.Source.keptTables()}.ask
 }
 
 // asker tries its subjects in order.
@@ -65,6 +65,7 @@ type asker struct {
 	nc       *nats.Conn
 	bucket   string
 	subjects []string
+	tables   []string
 }
 
 func (a asker) ask(ctx context.Context, q *kept.Question) (kept.Answer, error) {
@@ -92,6 +93,8 @@ func (a asker) ask(ctx context.Context, q *kept.Question) (kept.Answer, error) {
 
 func (a asker) send(ctx context.Context, subject string, question []byte) (answer kept.Answer, came bool, err error) {
 	msg := &nats.Msg{Subject: subject, Reply: natsperm.ExportReply(a.bucket) + rand.Text(), Data: question}
+	msg.Header = nats.Header{}
+	setKeeps(msg.Header, a.tables)
 	var sender string
 	var text []byte
 	came, err = request(ctx, a.nc, msg, func(m *nats.Msg) bool {
@@ -152,10 +155,18 @@ func (a *answerer) handle(m *nats.Msg) {
 		return
 	}
 
+	if a.dropsFor(m) {
+		time.AfterFunc(declineAfter, func() { a.send(m.Reply, kept.Answer{Error: "the node drops the table's rows"}) })
+		return
+	}
 	answer, err := a.answer(&q)
 	if err != nil {
 		answer = kept.Answer{Error: err.Error()}
 	}
+	a.send(m.Reply, answer)
+}
+
+func (a *answerer) send(subject string, answer kept.Answer) {
 	text, _ := json.Marshal(answer) // none of its types can fail
 
 	nc := a.JS.Conn()
@@ -165,7 +176,7 @@ func (a *answerer) handle(m *nats.Msg) {
 		if i == len(parts)-1 {
 			header.Set(lastHeader, "true")
 		}
-		if nc.PublishMsg(&nats.Msg{Subject: m.Reply, Header: header, Data: part}) != nil {
+		if nc.PublishMsg(&nats.Msg{Subject: subject, Header: header, Data: part}) != nil {
 			return // the asker gives up
 		}
 	}
@@ -190,7 +201,7 @@ func (a *answerer) answer(q *kept.Question) (_ kept.Answer, err error) {
 	defer func() { err = errors.Join(err, snap.Close()) }()
 
 	f := follower.Of(a.fold)
-	holder := kept.Holder{Rows: snap, Scope: a.scope, Keeps: f.KeepsRow, UnmarkedTo: f.Status().UnmarkedTo}
+	holder := kept.Holder{Rows: snap, Scope: a.scope, Keeps: f.StoresRow, UnmarkedTo: f.Status().UnmarkedTo}
 	answer, err := holder.Answer(a.ctx, q)
 	answer.Incomplete = own.log == 0 || own.doubt != 0
 	return answer, err

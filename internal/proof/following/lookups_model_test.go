@@ -85,6 +85,22 @@ func (m services) matches(fitOf func(service) fit) []service {
 	})
 }
 
+// atBestHost limits fitOf to the rows with the best host pattern among those that are in the index.
+func (m services) atBestHost(fitOf func(service) fit, inIndex func(service) bool) func(service) fit {
+	best := -1
+	for _, s := range m {
+		if inIndex(s) {
+			best = max(best, fitOf(s)[0])
+		}
+	}
+	return func(s service) fit {
+		if f := fitOf(s); f[0] == best {
+			return f
+		}
+		return fit{-1}
+	}
+}
+
 func (q request) hostFit(s service, oneLabel bool) int {
 	best := -1
 	for _, pattern := range s.Hosts {

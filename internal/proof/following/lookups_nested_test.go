@@ -170,7 +170,7 @@ func (n *gatewayNode) checkUniques() {
 	row, _, err := t.GetByToken(n.ctx, hash)
 	peeked, _ := t.PeekByToken(hash)
 	check("token", inList(gateway.GetTokens, func(e *nestedv1.Gateway_Token) (place, bool) {
-		return nil, bytes.Equal(e.Hash, hash)
+		return nil, len(hash) > 0 && bytes.Equal(e.Hash, hash)
 	}), row.Value, err, peeked)
 
 	row, _, err = t.GetBySlot(n.ctx, slot, port)

@@ -148,8 +148,10 @@ func (n *lookupNode) note(name string, happened bool) {
 func (n *lookupNode) fileAnswers(v *lookupView) bool { return v.live && n.settled && !n.damaged }
 
 func (q request) hasToken(s service) bool { return s.Token != nil && string(s.Token) == q.token }
-func (q request) hasAlias(s service) bool { return slices.Contains(s.Aliases, q.alias) }
-func (q request) hasSlot(s service) bool  { return s.Zone == q.zone && s.Rank == q.rank }
+func (q request) hasAlias(s service) bool {
+	return q.alias != "" && slices.Contains(s.Aliases, q.alias)
+}
+func (q request) hasSlot(s service) bool { return s.Zone == q.zone && s.Rank == q.rank }
 
 func (n *lookupNode) checkGets(v *lookupView, q request) {
 	t, token := v.table, []byte(q.token)
@@ -216,6 +218,17 @@ type matcher struct {
 	peek  func() iter.Seq2[lf.ServiceKey, *lookedv1.Service]
 }
 
+// scan returns the rows that the match must yield.
+func (m matcher) scan(rows services) []service {
+	switch m.index { // these have stop_at_host
+	case "label":
+		return rows.matches(rows.atBestHost(m.fit, anyService))
+	case "client":
+		return rows.matches(rows.atBestHost(m.fit, func(s service) bool { return s.Clients != nil }))
+	}
+	return rows.matches(m.fit)
+}
+
 func (n *lookupNode) matchers(t lf.ServiceTable, q request) []matcher {
 	type peeked = iter.Seq2[lf.ServiceKey, *lookedv1.Service]
 	return []matcher{{
@@ -249,7 +262,7 @@ func (n *lookupNode) matchers(t lf.ServiceTable, q request) []matcher {
 }
 
 func (n *lookupNode) checkMatch(v *lookupView, q request, m matcher) {
-	want := v.rows.matches(m.fit)
+	want := m.scan(v.rows)
 	var all []service
 	sought := n.seeks(func() { all = servicesOf(n.t, m.match()) })
 	first := servicesOf(n.t, m.match(runtime.Limit(1)))
@@ -328,7 +341,7 @@ func (n *lookupNode) writeDuringMatches() {
 		q := requestFor(n.r, oneOf(n.r, n.rows.scan(anyService, inKeyOrder)...))
 		m := n.matchers(n.table, q)[i%5]
 		n.settle()
-		want := n.rows.matches(m.fit)
+		want := m.scan(n.rows)
 		var got []service
 		for row, err := range m.match() {
 			testkit.Must(n.t, err)
@@ -395,6 +408,8 @@ func (n *lookupNode) runOtherRelease(turnUnique, redefine bool) {
 		switch {
 		case turnUnique && (ix.Name == "by_alias" || ix.Name == "by_zone"):
 			ix.Unique = !ix.Unique
+		case turnUnique && ix.Name == "by_label":
+			ix.StopAtHost = nil
 		case redefine && ix.Name == "by_token":
 			ix.Fields = []string{"title"}
 		case redefine && ix.Name == "by_host":
@@ -433,8 +448,13 @@ func (n *lookupNode) checkOtherRelease(t *runtime.Table[lf.ServiceKey, *dynamicp
 		}
 	}
 	if turnedUnique {
-		get("by_zone", q.zone, func(s service) bool { return s.Zone == q.zone })
-		same("by_alias", servicesOf(n.t, runtime.ListIndex(n.ctx, t, "by_alias", tuple(q.alias))), n.rows.scan(q.hasAlias, inKeyOrder))
+		get("by_zone", q.zone, func(s service) bool { return q.zone != "" && s.Zone == q.zone })
+		same("by_alias", servicesOf(n.t, runtime.ListIndex(n.ctx, t, "by_alias", tuple(q.alias))),
+			n.rows.scan(func(s service) bool { return slices.Contains(s.Aliases, q.alias) }, inKeyOrder))
+
+		request := runtime.MatchKey{Host: q.host, Path: q.path}
+		same("by_label", servicesOf(n.t, runtime.MatchIndex(n.ctx, t, "by_label", runtime.IndexKey{}, request)),
+			n.rows.matches(func(s service) fit { return fit{q.hostFit(s, true), q.pathFit(s)} }))
 	} else {
 		get("by_alias", q.alias, q.hasAlias)
 	}

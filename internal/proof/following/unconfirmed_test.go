@@ -132,7 +132,7 @@ func TestAnOrdinaryGapMarksNoRow(t *testing.T) {
 	})
 }
 
-func TestContinueMarksARowWhoseDeleteExpiredByTTL(t *testing.T) {
+func TestContinueRemovesARowWhoseDeleteExpiredByTTL(t *testing.T) {
 	rig.WithExpiring(t, 1, rig.ByTTL, func(e *rig.Expiring) {
 		n := e.Node(e.TempDir(), "Route", rig.Continues)
 		e.Routes("fixed", "a")
@@ -140,7 +140,7 @@ func TestContinueMarksARowWhoseDeleteExpiredByTTL(t *testing.T) {
 		e.Bucket.RemoveMessage(e.Bucket.Remove("route.t.a"))
 		n = e.Node(n.Dir, "Route", rig.Continues)
 		e.Pass(time.Second)
-		n.WantRoutes("a fixed", "a")
+		n.WantRoutes("fixed", "")
 	})
 }
 

@@ -19,6 +19,8 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold"
+	"github.com/typedfold/fold/internal/fold/follower"
+	"github.com/typedfold/fold/internal/fold/kept"
 	"github.com/typedfold/fold/internal/node/heal"
 	"github.com/typedfold/fold/internal/testkit"
 	lifev1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/life/v1"
@@ -280,6 +282,7 @@ func TestANodeWaitsUntilNoPeerHasTheRows(t *testing.T) {
 		f.age()
 		f.wantReady(second.Node, false)
 
+		firstHome := first.Status().Store.Path
 		testkit.Must(f.T, first.Close())
 		time.Sleep(10 * time.Second)
 		for _, db := range []*itemDB{second, third} {
@@ -291,6 +294,51 @@ func TestANodeWaitsUntilNoPeerHasTheRows(t *testing.T) {
 
 		testkit.Must(f.T, second.Close())
 		f.wantReady(f.open(home).Node, true)
+
+		f.open(firstHome)
+		time.Sleep(10 * time.Second)
+		f.wantReady(third.Node, false)
+	})
+}
+
+func TestAnEarlierHandOverBringsNoRowBack(t *testing.T) {
+	withPlainFleet(t, "", func(f *plainFleet, first *itemDB) {
+		f.age()
+		f.put(first, "b", 1, "")
+		f.open(f.TempDir())
+
+		testkit.Must(f.T, first.Tables.Item.Delete(f.ctx, itemKey("a", 0)))
+		bucket := testkit.Value(f.js.KeyValue(f.ctx, "edge"))
+		testkit.Must(f.T, bucket.PurgeDeletes(f.ctx, jetstream.DeleteMarkersOlderThan(-1)))
+		third := f.open(f.TempDir())
+		f.wantServed(third, "a", false)
+		f.wantRows(third, 3)
+	})
+}
+
+func TestAHandOverReservesLittleOfAnAccount(t *testing.T) {
+	withPlainFleet(t, "max_file: 100MB", func(f *plainFleet, _ *itemDB) {
+		f.age()
+		f.wantRows(f.open(f.TempDir()), 3)
+		if _, err := f.js.CreateStream(f.ctx, jetstream.StreamConfig{Name: "orders", MaxBytes: 90 << 20}); err != nil {
+			f.Errorf("the creation of a stream with nine tenths of the account returns %v, want nil", err)
+		}
+	})
+}
+
+func TestAProgramWithOtherTablesHandsAllRowsOver(t *testing.T) {
+	withPlainFleet(t, "", func(f *plainFleet, first *itemDB) {
+		other := openIn(f, f.TempDir(), pairsv1fold.Edge)
+		f.age()
+		testkit.Must(f.T, first.Close())
+
+		log := testkit.Value(follower.Of(other.Fold).Log().Info(f.ctx))
+		q := &kept.Question{Old: kept.SurelyEvicted(log), Prefix: "item."}
+		answer, err := heal.AskNodes(f.js.Conn(), log, nil)(f.ctx, q)
+		if len(answer.Rows) != 3 || err != nil {
+			f.Errorf("the node tells of %d items and %v, want 3", len(answer.Rows), err)
+		}
+		f.wantRows(f.open(f.TempDir()), 3)
 	})
 }
 

@@ -195,11 +195,7 @@ func TestArtifactCarriesTheTTLOfARow(t *testing.T) {
 
 		b.start()
 		time.Sleep(time.Minute)
-		b.wantOrigin("token", "old")
-
-		for name, want := range map[string]string{"kept": "old+", "token": "+"} {
-			testkit.Value(b.Tables.App.Mutate(b.ctx, appKey(name), extendOrigin))
-			b.wantOrigin(name, want)
-		}
+		b.wantOrigin("token", "")
+		b.wantOrigin("kept", "old")
 	})
 }

@@ -70,9 +70,9 @@ func TestAKeyedTable(t *testing.T) {
 	})
 }
 
-// In a bucket that allows TTLs, a missing key may have expired. A table that keeps such rows can't take it for a delete.
-func TestAMissedDeleteIsFoundOrReported(t *testing.T) {
-	for ttls, calls := range map[bool]string{false: "b=0 c=1", true: "c=1"} {
+// In a bucket that allows TTLs, a missing key may have expired instead. Its row ends either way.
+func TestAMissedDeleteIsFound(t *testing.T) {
+	for _, ttls := range []bool{false, true} {
 		inWorld(t, func(t *testing.T, w *world) {
 			w.log.SetLimits(kvtest.Limits{AllowTTL: ttls})
 			w.Process = w.Restart()
@@ -87,7 +87,7 @@ func TestAMissedDeleteIsFoundOrReported(t *testing.T) {
 			w.log.PurgeMarkers()
 			w.Reconnect()
 			pass(15 * time.Minute)
-			w.wantCalls("after an audit", calls)
+			w.wantCalls("after an audit", "b=0 c=1")
 			want(t, "unproven", w.Status().Unproven, ttls)
 		})
 	}

@@ -365,7 +365,7 @@ func TestRevertKeepsContentTypeAndTTL(t *testing.T) {
 		rig.WantText(t, "the rest of the TTL", e.TTL.Round(time.Minute), "50m0s")
 		n.revert(rig.ToRevision(good), "a=1")
 		e, _ = n.log.Get(ctx, "route.t.a")
-		rig.WantText(t, "a kept row", []any{e.ContentType, e.TTL}, "[application/x-protobuf 1h0m0s]")
+		rig.WantText(t, "a kept row", []any{e.ContentType, e.TTL.Round(time.Minute)}, "[application/x-protobuf 50m0s]")
 	})
 }
 

@@ -185,7 +185,8 @@ func (f *fleet) write(key, ttl string, remove bool) {
 	}
 	ack, err := f.js.PublishMsg(testkit.Within(f.t, bound), msg)
 	f.must(err)
-	f.history.add(written{rev: ack.Sequence, key: key, delete: remove})
+	hasTTL := msg.Header.Get(jetstream.MsgTTLHeader) != ""
+	f.history.add(written{rev: ack.Sequence, key: key, delete: remove, hasTTL: hasTTL})
 }
 
 // beats makes the writes that are due. Now and then a key's owner pauses for a while, with or without a delete.

@@ -18,6 +18,7 @@ type written struct {
 	key    string
 	node   string
 	delete bool
+	hasTTL bool
 	sent   time.Time // no later than the message's own time
 }
 

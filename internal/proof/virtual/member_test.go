@@ -263,7 +263,7 @@ func (n *member) checkNoneWent(rows map[string]uint64) {
 }
 
 // checkNoneEarly checks that no mirrored row went, even for a moment, whose key has had a value all the time, and that no
-// kept row went without a delete.
+// kept row went without a delete or a TTL.
 func (n *member) checkNoneEarly(rows map[string]uint64, removed []string) {
 	for key, rev := range n.rows {
 		is, there := n.bucket[key]
@@ -271,16 +271,18 @@ func (n *member) checkNoneEarly(rows map[string]uint64, removed []string) {
 		switch {
 		case there && is.rev == rev && rows[key] < rev, went && there && is.since <= rev:
 			n.wrongf("%s went from revision %d to %d (removed: %v), and the bucket has %+v", key, rev, rows[key], removed, is)
-		case went && n.kept(key) && !n.deletedAfter(key, rev):
-			n.wrongf("the kept row %s of revision %d went without a delete", key, rev)
+		case went && n.kept(key) && !n.mayHaveEnded(key, rev):
+			n.wrongf("the kept row %s of revision %d went without a delete or a TTL", key, rev)
 		case went:
 			n.counts["rows that went"]++
 		}
 	}
 }
 
-func (n *member) deletedAfter(key string, rev uint64) bool {
-	return slices.ContainsFunc(n.history.all, func(w written) bool { return w.key == key && w.delete && w.rev > rev })
+func (n *member) mayHaveEnded(key string, rev uint64) bool {
+	return slices.ContainsFunc(n.history.all, func(w written) bool {
+		return w.key == key && w.rev >= rev && (w.delete || w.hasTTL)
+	})
 }
 
 // checkNoneLate checks that a connected fold soon has each write that WatchAll has, unless that has expired, and that its
@@ -333,6 +335,8 @@ func (n *member) checkEnd(listed map[string]uint64) {
 		switch w, _ := n.history.at(last); {
 		case n.mirrors(key) && row != listed[key], n.kept(key) && row < listed[key]:
 			n.wrongf("at the end %s is at revision %d, and the bucket lists %d", key, row, listed[key])
+		case row == last && listed[key] == 0 && w.hasTTL:
+			n.wrongf("%s is served after the TTL of revision %d has ended", key, row)
 		case n.kept(key) && row != 0 && listed[key] == 0 && w.delete && !unconfirmed[key]:
 			n.wrongf("%s was deleted at revision %d, and its row of revision %d is not marked", key, last, row)
 		}

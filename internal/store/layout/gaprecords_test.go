@@ -2,6 +2,7 @@ package layout_test
 
 import (
 	"math"
+	"slices"
 	"testing"
 	"time"
 
@@ -37,4 +38,22 @@ func TestFormatOfPurgeSeen(t *testing.T) {
 func TestFormatOfAConfirmedGap(t *testing.T) {
 	testkit.Released(t, "a store's directory", layout.ConfirmedGapFile, "confirmed-gap")
 	testkit.Released(t, "the file confirmed-gap", layout.ConfirmedGap(1700000001, 7), "1700000001 7\n")
+}
+
+func TestFormatOfTheRecordsOfTTLs(t *testing.T) {
+	const record = "a.{id} b.{x}.{y...}"
+	patterns := []string{"a.{id}", "b.{x}.{y...}"}
+	testkit.Released(t, "the record ends-with-ttl", layout.EndsWithTTLRecord(patterns), record)
+	s := storeWith(t, kv.CursorAt(7), map[string]string{"ends-with-ttl": record})
+	if got, err := layout.EndsWithTTL(s); !slices.Equal(got, patterns) || err != nil {
+		t.Errorf("read %q and %v, want %q", got, err, patterns)
+	}
+
+	testkit.Released(t, "the name of a record", layout.MetaBoundedTo, "bounded-to")
+	for text, bounded := range map[string]layout.BoundedTo{"": {}, "17 0": {Log: 17}, "17 5": {Log: 17, Revision: 5}} {
+		testkit.Released(t, "the record bounded-to", bounded.Record(), text)
+		if got := layout.ParseBoundedTo(text); got != bounded {
+			t.Errorf("read %q as %+v, want %+v", text, got, bounded)
+		}
+	}
 }

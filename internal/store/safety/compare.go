@@ -129,17 +129,28 @@ func (x *comparison) weigh(key string, was, now *store.Record) error {
 		was = &lastGood
 	}
 
-	if was != nil && x.Drops != nil && x.Drops(key) {
-		ttl, err := store.TTLOf(x.before, key, was.Version.Seq())
-		deadline := protocol.RowDeadline(was.UnixNano, int64(ttl), x.maxAge)
-		hasExpired := deadline != 0 && deadline <= time.Now().UnixNano()
-		if err != nil || hasExpired {
+	if was != nil {
+		if expired, err := x.hasExpired(key, was); expired || err != nil {
 			return err
 		}
 	}
 
 	x.evidence.add(key, was, now)
 	return nil
+}
+
+// hasExpired reports whether the node would have removed a row of the copy by now.
+func (x *comparison) hasExpired(key string, was *store.Record) (bool, error) {
+	maxAge := x.maxAge
+	if x.Drops == nil || !x.Drops(key) {
+		if x.EndsWithTTL == nil || !x.EndsWithTTL(key) {
+			return false, nil
+		}
+		maxAge = 0
+	}
+	ttl, err := store.TTLOf(x.before, key, was.Version.Seq())
+	deadline := protocol.RowDeadline(was.UnixNano, int64(ttl), maxAge)
+	return deadline != 0 && deadline <= time.Now().UnixNano(), err
 }
 
 // eachPair calls visit for each key that has a row in either store. A record is nil if that store has none.

@@ -54,15 +54,8 @@ func Example_schemaStopAtTheHost() {
 		}
 	}
 
-	find := func(host, path string) (*nestedv1.Rule, bool) {
-		best, ok := db.Tables.Rule.PeekByHost(host)
-		if !ok {
-			return nil, false
-		}
-		return db.Tables.Rule.PeekByPath(best.GetHost(), path)
-	}
 	for _, url := range [][2]string{{"shop.example", "/api/v1"}, {"shop.example", "/cart"}, {"a.example", "/cart"}} {
-		rule, ok := find(url[0], url[1])
+		rule, ok := db.Tables.Rule.PeekByURL(url[0], url[1])
 		fmt.Printf("%s%s: %q %t\n", url[0], url[1], rule.GetHost(), ok)
 	}
 	// Output:

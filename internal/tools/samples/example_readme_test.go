@@ -13,8 +13,15 @@ import (
 )
 
 func Example_readme() {
-	ctx, nc, dir, stop := sandbox.Start()
+	ctx, server, dir, stop := sandbox.Start()
 	defer stop()
+	url := server.ConnectedUrl()
+
+	nc, err := fold.Connect(ctx, url) // or the connection that your program already has
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer nc.Close()
 
 	db, err := fold.Open(ctx, nc, dir, routesv1fold.Edge, fold.CreateBucket(fold.BucketConfig{}))
 	if err != nil {

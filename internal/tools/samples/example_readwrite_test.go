@@ -45,15 +45,13 @@ func Example_readingPeekBy() {
 	defer stop()
 	fingerprint := []byte{0xca, 0xfe}
 	for _, domain := range []string{"shop.example", "blog.example"} {
-		if _, err := db.Tables.Route.Put(ctx, &routesv1.Route{Tenant: "acme", Domain: domain, Cert: fingerprint}); err != nil {
-			log.Fatal(err)
-		}
+		_, err := db.Tables.Route.Put(ctx, &routesv1.Route{Tenant: "acme", Domain: domain, Cert: fingerprint})
 		route, ok := db.Tables.Route.PeekByCert(fingerprint)
-		fmt.Printf("%q %t\n", route.GetDomain(), ok)
+		fmt.Printf("%q %t, refused: %t\n", route.GetDomain(), ok, errors.Is(err, fold.ErrDuplicate))
 	}
 	// Output:
-	// "shop.example" true
-	// "" false
+	// "shop.example" true, refused: false
+	// "shop.example" true, refused: true
 }
 
 // List rows from memory.

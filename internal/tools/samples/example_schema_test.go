@@ -84,7 +84,6 @@ func Example_schemaSites() {
 	// shop.example /api true <nil>
 	// shop.example /api
 	// shop.example /
-	// *.example /api/v1
 	// [10.0.0.0/8]
 	// KEY_SEGMENT path
 }

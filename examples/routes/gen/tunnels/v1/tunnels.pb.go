@@ -159,13 +159,13 @@ var File_tunnels_v1_tunnels_proto protoreflect.FileDescriptor
 const file_tunnels_v1_tunnels_proto_rawDesc = "" +
 	"\n" +
 	"\x18tunnels/v1/tunnels.proto\x12\n" +
-	"tunnels.v1\x1a\x15fold/v1/options.proto\"\x82\x01\n" +
+	"tunnels.v1\x1a\x15fold/v1/options.proto\"\x84\x01\n" +
 	"\x04Rule\x12\x12\n" +
 	"\x04host\x18\x01 \x01(\tR\x04host\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x18\n" +
-	"\aservice\x18\x03 \x01(\tR\aservice:8\xca\xc8\xf2\xb7\f2\n" +
-	"\x12rule.{host}.{path}\x1a\x06policy2\x14\n" +
-	"\x06by_url\"\x04host*\x04path\"\x9e\x01\n" +
+	"\aservice\x18\x03 \x01(\tR\aservice::\xca\xc8\xf2\xb7\f4\n" +
+	"\x12rule.{host}.{path}\x1a\x06policy2\x16\n" +
+	"\x06by_url\"\x04host*\x04pathH\x01\"\x9e\x01\n" +
 	"\x06Tunnel\x12\x18\n" +
 	"\aservice\x18\x01 \x01(\tR\aservice\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x18\n" +

@@ -209,7 +209,7 @@ func (w DomainWriter) Update(ctx context.Context, row *domainsv1.Domain, rev Dom
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w DomainWriter) Mutate(ctx context.Context, key DomainKey, f func(row *domainsv1.Domain, exists bool) (*domainsv1.Domain, error)) (DomainRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -392,7 +392,7 @@ func (w CertWriter) Update(ctx context.Context, row *domainsv1.Cert, rev CertRev
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w CertWriter) Mutate(ctx context.Context, key CertKey, f func(row *domainsv1.Cert, exists bool) (*domainsv1.Cert, error)) (CertRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

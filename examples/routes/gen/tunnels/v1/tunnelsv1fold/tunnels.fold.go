@@ -214,7 +214,7 @@ func (w RuleWriter) Update(ctx context.Context, row *tunnelsv1.Rule, rev RuleRev
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w RuleWriter) Mutate(ctx context.Context, key RuleKey, f func(row *tunnelsv1.Rule, exists bool) (*tunnelsv1.Rule, error)) (RuleRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -384,7 +384,7 @@ func (w TunnelWriter) Update(ctx context.Context, row *tunnelsv1.Tunnel, rev Tun
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w TunnelWriter) Mutate(ctx context.Context, key TunnelKey, f func(row *tunnelsv1.Tunnel, exists bool) (*tunnelsv1.Tunnel, error)) (TunnelRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

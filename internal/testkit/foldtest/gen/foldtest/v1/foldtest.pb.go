@@ -589,12 +589,12 @@ const file_foldtest_v1_foldtest_proto_rawDesc = "" +
 	"\anode_id\x18\x03 \x01(\tR\x06nodeId\x12\x12\n" +
 	"\x04port\x18\x04 \x01(\rR\x04port\x12\x12\n" +
 	"\x04tags\x18\x05 \x03(\tR\x04tags:\x1f\xca\xc8\xf2\xb7\f\x19\n" +
-	"\x17route.{tenant}.{domain}\"u\n" +
+	"\x17route.{tenant}.{domain}\"w\n" +
 	"\tRouteMeta\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x16\n" +
 	"\x06domain\x18\x02 \x01(\tR\x06domain\x12\x12\n" +
-	"\x04note\x18\x03 \x01(\tR\x04note:$\xca\xc8\xf2\xb7\f\x1e\n" +
-	"\x1croute.{tenant}.{domain}.meta\"0\n" +
+	"\x04note\x18\x03 \x01(\tR\x04note:&\xca\xc8\xf2\xb7\f \n" +
+	"\x1croute.{tenant}.{domain}.metah\x01\"0\n" +
 	"\bSettings\x12\x12\n" +
 	"\x04motd\x18\x01 \x01(\tR\x04motd:\x10\xca\xc8\xf2\xb7\f\n" +
 	"\n" +

@@ -214,7 +214,7 @@ var File_looked_v1_looked_proto protoreflect.FileDescriptor
 
 const file_looked_v1_looked_proto_rawDesc = "" +
 	"\n" +
-	"\x16looked/v1/looked.proto\x12\tlooked.v1\x1a\x15fold/v1/options.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xa6\x05\n" +
+	"\x16looked/v1/looked.proto\x12\tlooked.v1\x1a\x15fold/v1/options.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xac\x05\n" +
 	"\aService\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\rR\x02id\x12\x19\n" +
@@ -228,16 +228,16 @@ const file_looked_v1_looked_proto_rawDesc = "" +
 	"\acreated\x18\n" +
 	" \x01(\v2\x1a.google.protobuf.TimestampR\acreated\x12\x19\n" +
 	"\x05title\x18\v \x01(\tH\x02R\x05title\x88\x01\x01\x12\x18\n" +
-	"\apadding\x18\f \x01(\tR\apadding:\xb7\x02\xca\xc8\xf2\xb7\f\xb0\x02\n" +
+	"\apadding\x18\f \x01(\tR\apadding:\xbd\x02\xca\xc8\xf2\xb7\f\xb6\x02\n" +
 	"\x15service.{tenant}.{id}2\x13\n" +
 	"\bby_token\x12\x05token\x18\x012\x15\n" +
 	"\bby_alias\x12\aaliases\x18\x012\x17\n" +
 	"\aby_slot\x12\x04zone\x12\x04rank\x18\x012\x10\n" +
-	"\aby_host\"\x05hosts2\x19\n" +
-	"\bby_label\"\x05hosts*\x04path8\x012\x1b\n" +
-	"\x06by_url\x12\x04zone\"\x05hosts*\x04path2\x0f\n" +
-	"\aby_path*\x04path2!\n" +
-	"\tby_client\"\x05hosts*\x04path2\aclients2\x0f\n" +
+	"\aby_host\"\x05hosts2\x1b\n" +
+	"\bby_label\"\x05hosts*\x04path8\x01H\x012\x1d\n" +
+	"\x06by_url\x12\x04zone\"\x05hosts*\x04pathH\x002\x0f\n" +
+	"\aby_path*\x04path2#\n" +
+	"\tby_client\"\x05hosts*\x04path2\aclientsH\x012\x0f\n" +
 	"\aby_zone\x12\x04zone2\x19\n" +
 	"\x06by_age\x12\x06tenantB\acreated2\x15\n" +
 	"\aby_rank\x12\x04zoneB\x04rank2\x11\n" +

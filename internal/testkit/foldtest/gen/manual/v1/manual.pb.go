@@ -296,16 +296,16 @@ var File_manual_v1_manual_proto protoreflect.FileDescriptor
 
 const file_manual_v1_manual_proto_rawDesc = "" +
 	"\n" +
-	"\x16manual/v1/manual.proto\x12\tmanual.v1\x1a\x15fold/v1/options.proto\"\xbe\x01\n" +
+	"\x16manual/v1/manual.proto\x12\tmanual.v1\x1a\x15fold/v1/options.proto\"\xc0\x01\n" +
 	"\x04Site\x12\x12\n" +
 	"\x04host\x18\x01 \x01(\tR\x04host\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x18\n" +
 	"\aservice\x18\x03 \x01(\tR\aservice\x12\x18\n" +
-	"\aallowed\x18\x04 \x03(\tR\aallowed:Z\xca\xc8\xf2\xb7\fT\n" +
+	"\aallowed\x18\x04 \x03(\tR\aallowed:\\\xca\xc8\xf2\xb7\fV\n" +
 	"\x12site.{host}.{path}\x12\b\n" +
 	"\x04host\x10\v\x12\b\n" +
-	"\x04path\x10\f2\x14\n" +
-	"\x06by_url\"\x04host*\x04path2\x14\n" +
+	"\x04path\x10\f2\x16\n" +
+	"\x06by_url\"\x04host*\x04pathH\x012\x14\n" +
 	"\tby_client2\aallowed\"p\n" +
 	"\bListener\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\tR\x06region\x12\x12\n" +

@@ -166,18 +166,18 @@ var File_matched_v1_matched_proto protoreflect.FileDescriptor
 const file_matched_v1_matched_proto_rawDesc = "" +
 	"\n" +
 	"\x18matched/v1/matched.proto\x12\n" +
-	"matched.v1\x1a\x15fold/v1/options.proto\"\xe8\x01\n" +
+	"matched.v1\x1a\x15fold/v1/options.proto\"\xec\x01\n" +
 	"\x04Rule\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x16\n" +
 	"\x06tenant\x18\x02 \x01(\tR\x06tenant\x12\x14\n" +
 	"\x05hosts\x18\x03 \x03(\tR\x05hosts\x12\x12\n" +
 	"\x04path\x18\x04 \x01(\tR\x04path\x12\x1d\n" +
-	"\aclients\x18\x05 \x01(\tH\x00R\aclients\x88\x01\x01:c\xca\xc8\xf2\xb7\f]\n" +
-	"\trule.{id}2\x1d\n" +
-	"\x06by_url\x12\x06tenant\"\x05hosts*\x04path2\x14\n" +
-	"\tby_client2\aclients2\x1b\n" +
+	"\aclients\x18\x05 \x01(\tH\x00R\aclients\x88\x01\x01:g\xca\xc8\xf2\xb7\fa\n" +
+	"\trule.{id}2\x1f\n" +
+	"\x06by_url\x12\x06tenant\"\x05hosts*\x04pathH\x002\x14\n" +
+	"\tby_client2\aclients2\x1d\n" +
 	"\n" +
-	"by_ingress\"\x05hosts*\x04path8\x01B\n" +
+	"by_ingress\"\x05hosts*\x04path8\x01H\x00B\n" +
 	"\n" +
 	"\b_clients\"\x85\x01\n" +
 	"\x04Site\x12\x16\n" +

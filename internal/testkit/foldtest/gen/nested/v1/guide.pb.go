@@ -211,15 +211,14 @@ const file_nested_v1_guide_proto_rawDesc = "" +
 	"\bby_label\x12\x06labels2\x1f\n" +
 	"\bby_token\x12\x11tokens.token_hash\x18\x012\x17\n" +
 	"\tby_expiryB\n" +
-	"expires_at\"\x86\x01\n" +
+	"expires_at\"v\n" +
 	"\x04Rule\x12\x12\n" +
 	"\x04host\x18\x01 \x01(\tR\x04host\x12\x12\n" +
-	"\x04path\x18\x02 \x01(\tR\x04path:V\xca\xc8\xf2\xb7\fP\n" +
+	"\x04path\x18\x02 \x01(\tR\x04path:F\xca\xc8\xf2\xb7\f@\n" +
 	"\x12rule.{host}.{path}\x12\b\n" +
 	"\x04host\x10\v\x12\b\n" +
-	"\x04path\x10\f2\x0f\n" +
-	"\aby_host\"\x04host2\x15\n" +
-	"\aby_path\x12\x04host*\x04pathBY\xca\xc8\xf2\xb7\f\a\n" +
+	"\x04path\x10\f2\x16\n" +
+	"\x06by_url\"\x04host*\x04pathH\x01BY\xca\xc8\xf2\xb7\f\a\n" +
 	"\x05guideZJgithub.com/typedfold/fold/internal/testkit/foldtest/gen/nested/v1;nestedv1b\x06proto3"
 
 var (

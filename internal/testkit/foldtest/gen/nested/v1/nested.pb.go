@@ -383,7 +383,7 @@ var File_nested_v1_nested_proto protoreflect.FileDescriptor
 
 const file_nested_v1_nested_proto_rawDesc = "" +
 	"\n" +
-	"\x16nested/v1/nested.proto\x12\tnested.v1\x1a\x15fold/v1/options.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x87\f\n" +
+	"\x16nested/v1/nested.proto\x12\tnested.v1\x1a\x15fold/v1/options.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x89\f\n" +
 	"\aGateway\x127\n" +
 	"\bmetadata\x18\x01 \x01(\v2\x1b.nested.v1.Gateway.MetadataR\bmetadata\x12\x12\n" +
 	"\x04zone\x18\x02 \x01(\tR\x04zone\x120\n" +
@@ -417,16 +417,16 @@ const file_nested_v1_nested_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\x0e2\x11.nested.v1.HealthR\x05value:\x028\x01\x1a9\n" +
 	"\vMountsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01:\xa3\x04\xca\xc8\xf2\xb7\f\x9c\x04\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01:\xa5\x04\xca\xc8\xf2\xb7\f\x9e\x04\n" +
 	"\x17gateway.{metadata.name}(\x022\x19\n" +
 	"\bby_token\x12\vtokens.hash\x18\x012(\n" +
 	"\bby_scope\x12\ftokens.scopeB\x0etokens.expires2!\n" +
 	"\tby_expiry\x12\x04zoneB\x0etokens.expires20\n" +
 	"\tby_target\x12\x11rules.target.port\x12\x04zone\x12\n" +
-	"rules.host2 \n" +
+	"rules.host2\"\n" +
 	"\x06by_url\"\n" +
 	"rules.host*\n" +
-	"rules.path2(\n" +
+	"rules.pathH\x002(\n" +
 	"\aby_port\x12\x11rules.target.port*\n" +
 	"rules.path2\x1b\n" +
 	"\bby_label\x12\x0fmetadata.labels2:\n" +

@@ -154,7 +154,7 @@ func (w CredentialWriter) Update(ctx context.Context, row *accessv1.Credential, 
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w CredentialWriter) Mutate(ctx context.Context, key CredentialKey, f func(row *accessv1.Credential, exists bool) (*accessv1.Credential, error)) (CredentialRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

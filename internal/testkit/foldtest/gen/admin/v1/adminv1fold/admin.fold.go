@@ -189,7 +189,7 @@ func (w TenantWriter) Update(ctx context.Context, row *adminv1.Tenant, rev Tenan
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w TenantWriter) Mutate(ctx context.Context, key TenantKey, f func(row *adminv1.Tenant, exists bool) (*adminv1.Tenant, error)) (TenantRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -376,7 +376,7 @@ func (w AppWriter) Update(ctx context.Context, row *adminv1.App, rev AppRev) (Ap
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w AppWriter) Mutate(ctx context.Context, key AppKey, f func(row *adminv1.App, exists bool) (*adminv1.App, error)) (AppRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

@@ -663,7 +663,7 @@ func (w BinaryWriter) Update(ctx context.Context, row *codecv1.Binary, rev Binar
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w BinaryWriter) Mutate(ctx context.Context, key BinaryKey, f func(row *codecv1.Binary, exists bool) (*codecv1.Binary, error)) (BinaryRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -831,7 +831,7 @@ func (w JsonWriter) Update(ctx context.Context, row *codecv1.Json, rev JsonRev) 
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w JsonWriter) Mutate(ctx context.Context, key JsonKey, f func(row *codecv1.Json, exists bool) (*codecv1.Json, error)) (JsonRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -1002,7 +1002,7 @@ func (w JsonFilledWriter) Update(ctx context.Context, row *codecv1.JsonFilled, r
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w JsonFilledWriter) Mutate(ctx context.Context, key JsonFilledKey, f func(row *codecv1.JsonFilled, exists bool) (*codecv1.JsonFilled, error)) (JsonFilledRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -1173,7 +1173,7 @@ func (w SharedWriter) Update(ctx context.Context, row *codecv1.Shared, rev Share
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w SharedWriter) Mutate(ctx context.Context, key SharedKey, f func(row *codecv1.Shared, exists bool) (*codecv1.Shared, error)) (SharedRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -1341,7 +1341,7 @@ func (w RawBytesWriter) Update(ctx context.Context, row *codecv1.RawBytes, rev R
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w RawBytesWriter) Mutate(ctx context.Context, key RawBytesKey, f func(row *codecv1.RawBytes, exists bool) (*codecv1.RawBytes, error)) (RawBytesRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -1505,7 +1505,7 @@ func (w RawTextWriter) UpdateAt(ctx context.Context, key RawTextKey, row *codecv
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w RawTextWriter) Mutate(ctx context.Context, key RawTextKey, f func(row *codecv1.RawText, exists bool) (*codecv1.RawText, error)) (RawTextRev, error) {
 	return w.KeyedWriter.Mutate(ctx, key, f)
 }
@@ -1672,7 +1672,7 @@ func (w RawOneWriter) Update(ctx context.Context, row *codecv1.RawOne, rev RawOn
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w RawOneWriter) Mutate(ctx context.Context, key RawOneKey, f func(row *codecv1.RawOne, exists bool) (*codecv1.RawOne, error)) (RawOneRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -1837,7 +1837,7 @@ func (w AnyRawWriter) Update(ctx context.Context, row *codecv1.AnyRaw, rev AnyRa
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w AnyRawWriter) Mutate(ctx context.Context, key AnyRawKey, f func(row *codecv1.AnyRaw, exists bool) (*codecv1.AnyRaw, error)) (AnyRawRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -2002,7 +2002,7 @@ func (w AnyJsonWriter) Update(ctx context.Context, row *codecv1.AnyJson, rev Any
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w AnyJsonWriter) Mutate(ctx context.Context, key AnyJsonKey, f func(row *codecv1.AnyJson, exists bool) (*codecv1.AnyJson, error)) (AnyJsonRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -2167,7 +2167,7 @@ func (w AnyBinaryWriter) Update(ctx context.Context, row *codecv1.AnyBinary, rev
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w AnyBinaryWriter) Mutate(ctx context.Context, key AnyBinaryKey, f func(row *codecv1.AnyBinary, exists bool) (*codecv1.AnyBinary, error)) (AnyBinaryRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -2338,7 +2338,7 @@ func (w CheckedWriter) Update(ctx context.Context, row *codecv1.Checked, rev Che
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w CheckedWriter) Mutate(ctx context.Context, key CheckedKey, f func(row *codecv1.Checked, exists bool) (*codecv1.Checked, error)) (CheckedRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -2507,7 +2507,7 @@ func (w CheckedFilledWriter) Update(ctx context.Context, row *codecv1.CheckedFil
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w CheckedFilledWriter) Mutate(ctx context.Context, key CheckedFilledKey, f func(row *codecv1.CheckedFilled, exists bool) (*codecv1.CheckedFilled, error)) (CheckedFilledRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -2684,7 +2684,7 @@ func (w CheckedHaltWriter) Update(ctx context.Context, row *codecv1.CheckedHalt,
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w CheckedHaltWriter) Mutate(ctx context.Context, key CheckedHaltKey, f func(row *codecv1.CheckedHalt, exists bool) (*codecv1.CheckedHalt, error)) (CheckedHaltRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

@@ -269,7 +269,7 @@ func (w StepOneWriter) Update(ctx context.Context, row *codecv1.StepOne, rev Ste
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w StepOneWriter) Mutate(ctx context.Context, key StepOneKey, f func(row *codecv1.StepOne, exists bool) (*codecv1.StepOne, error)) (StepOneRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -434,7 +434,7 @@ func (w StepTwoWriter) Update(ctx context.Context, row *codecv1.StepTwo, rev Ste
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w StepTwoWriter) Mutate(ctx context.Context, key StepTwoKey, f func(row *codecv1.StepTwo, exists bool) (*codecv1.StepTwo, error)) (StepTwoRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -599,7 +599,7 @@ func (w StepThreeWriter) Update(ctx context.Context, row *codecv1.StepThree, rev
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w StepThreeWriter) Mutate(ctx context.Context, key StepThreeKey, f func(row *codecv1.StepThree, exists bool) (*codecv1.StepThree, error)) (StepThreeRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -770,7 +770,7 @@ func (w StepFourWriter) Update(ctx context.Context, row *codecv1.StepFour, rev S
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w StepFourWriter) Mutate(ctx context.Context, key StepFourKey, f func(row *codecv1.StepFour, exists bool) (*codecv1.StepFour, error)) (StepFourRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

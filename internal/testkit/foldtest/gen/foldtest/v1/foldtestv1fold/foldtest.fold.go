@@ -527,7 +527,7 @@ func (w RouteWriter) Update(ctx context.Context, row *foldtestv1.Route, rev Rout
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w RouteWriter) Mutate(ctx context.Context, key RouteKey, f func(row *foldtestv1.Route, exists bool) (*foldtestv1.Route, error)) (RouteRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -699,7 +699,7 @@ func (w RouteMetaWriter) Update(ctx context.Context, row *foldtestv1.RouteMeta, 
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w RouteMetaWriter) Mutate(ctx context.Context, key RouteMetaKey, f func(row *foldtestv1.RouteMeta, exists bool) (*foldtestv1.RouteMeta, error)) (RouteMetaRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -870,7 +870,7 @@ func (w SettingsWriter) Update(ctx context.Context, row *foldtestv1.Settings, re
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w SettingsWriter) Mutate(ctx context.Context, key SettingsKey, f func(row *foldtestv1.Settings, exists bool) (*foldtestv1.Settings, error)) (SettingsRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -1044,7 +1044,7 @@ func (w SessionWriter) Update(ctx context.Context, row *foldtestv1.Session, rev 
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w SessionWriter) Mutate(ctx context.Context, key SessionKey, f func(row *foldtestv1.Session, exists bool) (*foldtestv1.Session, error)) (SessionRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -1211,7 +1211,7 @@ func (w DroppedWriter) Update(ctx context.Context, row *foldtestv1.Dropped, rev 
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w DroppedWriter) Mutate(ctx context.Context, key DroppedKey, f func(row *foldtestv1.Dropped, exists bool) (*foldtestv1.Dropped, error)) (DroppedRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -1378,7 +1378,7 @@ func (w HaltedWriter) Update(ctx context.Context, row *foldtestv1.Halted, rev Ha
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w HaltedWriter) Mutate(ctx context.Context, key HaltedKey, f func(row *foldtestv1.Halted, exists bool) (*foldtestv1.Halted, error)) (HaltedRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -1549,7 +1549,7 @@ func (w DocWriter) Update(ctx context.Context, row *foldtestv1.Doc, rev DocRev) 
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w DocWriter) Mutate(ctx context.Context, key DocKey, f func(row *foldtestv1.Doc, exists bool) (*foldtestv1.Doc, error)) (DocRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -1713,7 +1713,7 @@ func (w UnsetWriter) Update(ctx context.Context, row *foldtestv1.Unset, rev Unse
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w UnsetWriter) Mutate(ctx context.Context, key UnsetKey, f func(row *foldtestv1.Unset, exists bool) (*foldtestv1.Unset, error)) (UnsetRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -1878,7 +1878,7 @@ func (w ForeignWriter) Update(ctx context.Context, row *foldtestv1.Foreign, rev 
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w ForeignWriter) Mutate(ctx context.Context, key ForeignKey, f func(row *foldtestv1.Foreign, exists bool) (*foldtestv1.Foreign, error)) (ForeignRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -2052,7 +2052,7 @@ func (w OverlappingWriter) Update(ctx context.Context, row *foldtestv1.Overlappi
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w OverlappingWriter) Mutate(ctx context.Context, key OverlappingKey, f func(row *foldtestv1.Overlapping, exists bool) (*foldtestv1.Overlapping, error)) (OverlappingRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

@@ -237,7 +237,7 @@ func (w RuleWriter) Update(ctx context.Context, row *gatewayv1.Rule, rev RuleRev
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w RuleWriter) Mutate(ctx context.Context, key RuleKey, f func(row *gatewayv1.Rule, exists bool) (*gatewayv1.Rule, error)) (RuleRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -407,7 +407,7 @@ func (w TunnelWriter) Update(ctx context.Context, row *gatewayv1.Tunnel, rev Tun
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w TunnelWriter) Mutate(ctx context.Context, key TunnelKey, f func(row *gatewayv1.Tunnel, exists bool) (*gatewayv1.Tunnel, error)) (TunnelRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -572,7 +572,7 @@ func (w ClaimWriter) Update(ctx context.Context, row *gatewayv1.Claim, rev Claim
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w ClaimWriter) Mutate(ctx context.Context, key ClaimKey, f func(row *gatewayv1.Claim, exists bool) (*gatewayv1.Claim, error)) (ClaimRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

@@ -211,7 +211,7 @@ func (w RouteOneWriter) Update(ctx context.Context, row *indexedv1.RouteOne, rev
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w RouteOneWriter) Mutate(ctx context.Context, key RouteOneKey, f func(row *indexedv1.RouteOne, exists bool) (*indexedv1.RouteOne, error)) (RouteOneRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -446,7 +446,7 @@ func (w RouteThreeWriter) Update(ctx context.Context, row *indexedv1.RouteThree,
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w RouteThreeWriter) Mutate(ctx context.Context, key RouteThreeKey, f func(row *indexedv1.RouteThree, exists bool) (*indexedv1.RouteThree, error)) (RouteThreeRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

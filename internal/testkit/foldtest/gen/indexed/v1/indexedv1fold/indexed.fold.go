@@ -561,7 +561,7 @@ func (w HostWriter) Update(ctx context.Context, row *indexedv1.Host, rev HostRev
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w HostWriter) Mutate(ctx context.Context, key HostKey, f func(row *indexedv1.Host, exists bool) (*indexedv1.Host, error)) (HostRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -748,7 +748,7 @@ func (w HostNoteWriter) Update(ctx context.Context, row *indexedv1.HostNote, rev
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w HostNoteWriter) Mutate(ctx context.Context, key HostNoteKey, f func(row *indexedv1.HostNote, exists bool) (*indexedv1.HostNote, error)) (HostNoteRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -957,7 +957,7 @@ func (w TaggedWriter) Update(ctx context.Context, row *indexedv1.Tagged, rev Tag
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w TaggedWriter) Mutate(ctx context.Context, key TaggedKey, f func(row *indexedv1.Tagged, exists bool) (*indexedv1.Tagged, error)) (TaggedRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -1194,7 +1194,7 @@ func (w LeaseWriter) Update(ctx context.Context, row *indexedv1.Lease, rev Lease
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w LeaseWriter) Mutate(ctx context.Context, key LeaseKey, f func(row *indexedv1.Lease, exists bool) (*indexedv1.Lease, error)) (LeaseRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -1378,7 +1378,7 @@ func (w ModeWriter) Update(ctx context.Context, row *indexedv1.Mode, rev ModeRev
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w ModeWriter) Mutate(ctx context.Context, key ModeKey, f func(row *indexedv1.Mode, exists bool) (*indexedv1.Mode, error)) (ModeRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -1543,7 +1543,7 @@ func (w PlainWriter) Update(ctx context.Context, row *indexedv1.Plain, rev Plain
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w PlainWriter) Mutate(ctx context.Context, key PlainKey, f func(row *indexedv1.Plain, exists bool) (*indexedv1.Plain, error)) (PlainRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -1744,7 +1744,7 @@ func (w DocWriter) Update(ctx context.Context, row *indexedv1.Doc, rev DocRev) (
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w DocWriter) Mutate(ctx context.Context, key DocKey, f func(row *indexedv1.Doc, exists bool) (*indexedv1.Doc, error)) (DocRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -1913,7 +1913,7 @@ func (w BlobWriter) UpdateAt(ctx context.Context, key BlobKey, row *indexedv1.Bl
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w BlobWriter) Mutate(ctx context.Context, key BlobKey, f func(row *indexedv1.Blob, exists bool) (*indexedv1.Blob, error)) (BlobRev, error) {
 	return w.KeyedWriter.Mutate(ctx, key, f)
 }

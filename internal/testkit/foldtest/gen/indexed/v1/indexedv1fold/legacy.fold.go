@@ -201,7 +201,7 @@ func (w LegacyWriter) UpdateAt(ctx context.Context, key LegacyKey, row *indexedv
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w LegacyWriter) Mutate(ctx context.Context, key LegacyKey, f func(row *indexedv1.Legacy, exists bool) (*indexedv1.Legacy, error)) (LegacyRev, error) {
 	return w.KeyedWriter.Mutate(ctx, key, f)
 }

@@ -325,7 +325,7 @@ func (w TextsWriter) Update(ctx context.Context, row *judgev1.Texts, rev TextsRe
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w TextsWriter) Mutate(ctx context.Context, key TextsKey, f func(row *judgev1.Texts, exists bool) (*judgev1.Texts, error)) (TextsRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -534,7 +534,7 @@ func (w FilledTextsWriter) Update(ctx context.Context, row *judgev1.FilledTexts,
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w FilledTextsWriter) Mutate(ctx context.Context, key FilledTextsKey, f func(row *judgev1.FilledTexts, exists bool) (*judgev1.FilledTexts, error)) (FilledTextsRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -707,7 +707,7 @@ func (w FilledHexWriter) Update(ctx context.Context, row *judgev1.FilledHex, rev
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w FilledHexWriter) Mutate(ctx context.Context, key FilledHexKey, f func(row *judgev1.FilledHex, exists bool) (*judgev1.FilledHex, error)) (FilledHexRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -920,7 +920,7 @@ func (w NumbersWriter) Update(ctx context.Context, row *judgev1.Numbers, rev Num
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w NumbersWriter) Mutate(ctx context.Context, key NumbersKey, f func(row *judgev1.Numbers, exists bool) (*judgev1.Numbers, error)) (NumbersRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

@@ -453,7 +453,7 @@ func (w TimesWriter) Update(ctx context.Context, row *judgev1.Times, rev TimesRe
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w TimesWriter) Mutate(ctx context.Context, key TimesKey, f func(row *judgev1.Times, exists bool) (*judgev1.Times, error)) (TimesRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -626,7 +626,7 @@ func (w UuidsWriter) Update(ctx context.Context, row *judgev1.Uuids, rev UuidsRe
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w UuidsWriter) Mutate(ctx context.Context, key UuidsKey, f func(row *judgev1.Uuids, exists bool) (*judgev1.Uuids, error)) (UuidsRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -817,7 +817,7 @@ func (w PlainWriter) Update(ctx context.Context, row *judgev1.Plain, rev PlainRe
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w PlainWriter) Mutate(ctx context.Context, key PlainKey, f func(row *judgev1.Plain, exists bool) (*judgev1.Plain, error)) (PlainRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -1019,7 +1019,7 @@ func (w FilledKeysWriter) Update(ctx context.Context, row *judgev1.FilledKeys, r
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w FilledKeysWriter) Mutate(ctx context.Context, key FilledKeysKey, f func(row *judgev1.FilledKeys, exists bool) (*judgev1.FilledKeys, error)) (FilledKeysRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -1202,7 +1202,7 @@ func (w LeasesWriter) UpdateAt(ctx context.Context, key LeasesKey, row *judgev1.
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w LeasesWriter) Mutate(ctx context.Context, key LeasesKey, f func(row *judgev1.Leases, exists bool) (*judgev1.Leases, error)) (LeasesRev, error) {
 	return w.KeyedWriter.Mutate(ctx, key, f)
 }
@@ -1373,7 +1373,7 @@ func (w FilledLeasesWriter) UpdateAt(ctx context.Context, key FilledLeasesKey, r
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w FilledLeasesWriter) Mutate(ctx context.Context, key FilledLeasesKey, f func(row *judgev1.FilledLeases, exists bool) (*judgev1.FilledLeases, error)) (FilledLeasesRev, error) {
 	return w.KeyedWriter.Mutate(ctx, key, f)
 }
@@ -1552,7 +1552,7 @@ func (w KeyOnlyWriter) UpdateAt(ctx context.Context, key KeyOnlyKey, row *judgev
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w KeyOnlyWriter) Mutate(ctx context.Context, key KeyOnlyKey, f func(row *judgev1.KeyOnly, exists bool) (*judgev1.KeyOnly, error)) (KeyOnlyRev, error) {
 	return w.KeyedWriter.Mutate(ctx, key, f)
 }

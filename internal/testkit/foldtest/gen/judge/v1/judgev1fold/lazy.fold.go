@@ -157,7 +157,7 @@ func (w LazyWriter) Update(ctx context.Context, row *judgev1.Lazy, rev LazyRev) 
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w LazyWriter) Mutate(ctx context.Context, key LazyKey, f func(row *judgev1.Lazy, exists bool) (*judgev1.Lazy, error)) (LazyRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

@@ -222,7 +222,7 @@ func (w LegacyWriter) Update(ctx context.Context, row *judgev1.Legacy, rev Legac
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w LegacyWriter) Mutate(ctx context.Context, key LegacyKey, f func(row *judgev1.Legacy, exists bool) (*judgev1.Legacy, error)) (LegacyRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -399,7 +399,7 @@ func (w LegacyFilledWriter) Update(ctx context.Context, row *judgev1.LegacyFille
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w LegacyFilledWriter) Mutate(ctx context.Context, key LegacyFilledKey, f func(row *judgev1.LegacyFilled, exists bool) (*judgev1.LegacyFilled, error)) (LegacyFilledRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

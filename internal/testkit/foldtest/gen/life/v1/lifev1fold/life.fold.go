@@ -275,7 +275,7 @@ func (w ItemWriter) Update(ctx context.Context, row *lifev1.Item, rev ItemRev) (
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w ItemWriter) Mutate(ctx context.Context, key ItemKey, f func(row *lifev1.Item, exists bool) (*lifev1.Item, error)) (ItemRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -443,7 +443,7 @@ func (w TunnelWriter) Update(ctx context.Context, row *lifev1.Tunnel, rev Tunnel
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w TunnelWriter) Mutate(ctx context.Context, key TunnelKey, f func(row *lifev1.Tunnel, exists bool) (*lifev1.Tunnel, error)) (TunnelRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -611,7 +611,7 @@ func (w OrderWriter) Update(ctx context.Context, row *lifev1.Order, rev OrderRev
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w OrderWriter) Mutate(ctx context.Context, key OrderKey, f func(row *lifev1.Order, exists bool) (*lifev1.Order, error)) (OrderRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

@@ -167,7 +167,7 @@ func (w NoteWriter) Update(ctx context.Context, row *lifev2.Note, rev NoteRev) (
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w NoteWriter) Mutate(ctx context.Context, key NoteKey, f func(row *lifev2.Note, exists bool) (*lifev2.Note, error)) (NoteRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

@@ -406,7 +406,7 @@ func (w ServiceWriter) Update(ctx context.Context, row *lookedv1.Service, rev Se
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w ServiceWriter) Mutate(ctx context.Context, key ServiceKey, f func(row *lookedv1.Service, exists bool) (*lookedv1.Service, error)) (ServiceRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -576,7 +576,7 @@ func (w RemarkWriter) Update(ctx context.Context, row *lookedv1.Remark, rev Rema
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w RemarkWriter) Mutate(ctx context.Context, key RemarkKey, f func(row *lookedv1.Remark, exists bool) (*lookedv1.Remark, error)) (RemarkRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

@@ -362,7 +362,7 @@ func (w SiteWriter) Update(ctx context.Context, row *manualv1.Site, rev SiteRev)
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w SiteWriter) Mutate(ctx context.Context, key SiteKey, f func(row *manualv1.Site, exists bool) (*manualv1.Site, error)) (SiteRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -531,7 +531,7 @@ func (w ListenerWriter) Update(ctx context.Context, row *manualv1.Listener, rev 
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w ListenerWriter) Mutate(ctx context.Context, key ListenerKey, f func(row *manualv1.Listener, exists bool) (*manualv1.Listener, error)) (ListenerRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -706,7 +706,7 @@ func (w FileWriter) Update(ctx context.Context, row *manualv1.File, rev FileRev)
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w FileWriter) Mutate(ctx context.Context, key FileKey, f func(row *manualv1.File, exists bool) (*manualv1.File, error)) (FileRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -864,7 +864,7 @@ func (w QuotaWriter) UpdateAt(ctx context.Context, key QuotaKey, row *manualv1.Q
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w QuotaWriter) Mutate(ctx context.Context, key QuotaKey, f func(row *manualv1.Quota, exists bool) (*manualv1.Quota, error)) (QuotaRev, error) {
 	return w.KeyedWriter.Mutate(ctx, key, f)
 }
@@ -1031,7 +1031,7 @@ func (w BanWriter) Update(ctx context.Context, row *manualv1.Ban, rev BanRev) (B
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w BanWriter) Mutate(ctx context.Context, key BanKey, f func(row *manualv1.Ban, exists bool) (*manualv1.Ban, error)) (BanRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

@@ -251,7 +251,7 @@ func (w RuleWriter) Update(ctx context.Context, row *matchedv1.Rule, rev RuleRev
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w RuleWriter) Mutate(ctx context.Context, key RuleKey, f func(row *matchedv1.Rule, exists bool) (*matchedv1.Rule, error)) (RuleRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -437,7 +437,7 @@ func (w SiteWriter) Update(ctx context.Context, row *matchedv1.Site, rev SiteRev
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w SiteWriter) Mutate(ctx context.Context, key SiteKey, f func(row *matchedv1.Site, exists bool) (*matchedv1.Site, error)) (SiteRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

@@ -205,7 +205,7 @@ func (w SiteWriter) Update(ctx context.Context, row *naturalv1.Site, rev SiteRev
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w SiteWriter) Mutate(ctx context.Context, key SiteKey, f func(row *naturalv1.Site, exists bool) (*naturalv1.Site, error)) (SiteRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -393,7 +393,7 @@ func (w PortWriter) Update(ctx context.Context, row *naturalv1.Port, rev PortRev
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w PortWriter) Mutate(ctx context.Context, key PortKey, f func(row *naturalv1.Port, exists bool) (*naturalv1.Port, error)) (PortRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

@@ -245,7 +245,7 @@ func (w ClientWriter) Update(ctx context.Context, row *nestedv1.Client, rev Clie
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w ClientWriter) Mutate(ctx context.Context, key ClientKey, f func(row *nestedv1.Client, exists bool) (*nestedv1.Client, error)) (ClientRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -398,39 +398,23 @@ func (t RuleTable) Reconcile(ctx context.Context, f func(ctx context.Context, ke
 // At returns the table as of a snapshot. It is valid until the snapshot is closed.
 func (t RuleTable) At(s *runtime.Snapshot) RuleTable { return RuleTable{t.Table.At(s)} }
 
-// MatchByHost yields the rows that match by host, the most specific first.
-func (t RuleTable) MatchByHost(ctx context.Context, host string, opts ...runtime.ReadOption) iter.Seq2[RuleRow, error] {
-	return runtime.MatchIndex[RuleKey, *nestedv1.Rule](ctx, t.Table, "by_host", runtime.IndexKey{}, runtime.MatchKey{Host: host}, opts...)
+// MatchByURL yields the rows that match by host and path, the most specific first.
+// If a host has rows but none of them matches, the lookup falls through to the rows of a wildcard.
+func (t RuleTable) MatchByURL(ctx context.Context, host string, path string, opts ...runtime.ReadOption) iter.Seq2[RuleRow, error] {
+	return runtime.MatchIndex[RuleKey, *nestedv1.Rule](ctx, t.Table, "by_url", runtime.IndexKey{}, runtime.MatchKey{Host: host, Path: path}, opts...)
 }
 
-// PeekByHost returns the first row of MatchByHost from memory, as Peek does.
-func (t RuleTable) PeekByHost(host string) (*nestedv1.Rule, bool) {
-	m, ok := runtime.PeekIndex(t.Table, "by_host", runtime.IndexKey{}, runtime.MatchKey{Host: host}).(*nestedv1.Rule)
+// PeekByURL returns the first row of MatchByURL from memory, as Peek does.
+// If a host has rows but none of them matches, the lookup falls through to the rows of a wildcard.
+func (t RuleTable) PeekByURL(host string, path string) (*nestedv1.Rule, bool) {
+	m, ok := runtime.PeekIndex(t.Table, "by_url", runtime.IndexKey{}, runtime.MatchKey{Host: host, Path: path}).(*nestedv1.Rule)
 	return m, ok
 }
 
-// PeekAllByHost yields the rows of MatchByHost from memory, as Peek does.
-func (t RuleTable) PeekAllByHost(host string) iter.Seq2[RuleKey, *nestedv1.Rule] {
+// PeekAllByURL yields the rows of MatchByURL from memory, as Peek does.
+func (t RuleTable) PeekAllByURL(host string, path string) iter.Seq2[RuleKey, *nestedv1.Rule] {
 	return func(yield func(RuleKey, *nestedv1.Rule) bool) {
-		runtime.PeekAllIndex(t.Table, "by_host", runtime.IndexKey{}, runtime.MatchKey{Host: host}, func(k, m any) bool { return yield(*k.(*RuleKey), m.(*nestedv1.Rule)) })
-	}
-}
-
-// MatchByPath yields the rows that match by host and path, the most specific first.
-func (t RuleTable) MatchByPath(ctx context.Context, host string, path string, opts ...runtime.ReadOption) iter.Seq2[RuleRow, error] {
-	return runtime.MatchIndex[RuleKey, *nestedv1.Rule](ctx, t.Table, "by_path", runtime.NewIndexKey(runtime.AppendESC(nil, runtime.CanonicalHost(host)), nil), runtime.MatchKey{Path: path}, opts...)
-}
-
-// PeekByPath returns the first row of MatchByPath from memory, as Peek does.
-func (t RuleTable) PeekByPath(host string, path string) (*nestedv1.Rule, bool) {
-	m, ok := runtime.PeekIndex(t.Table, "by_path", runtime.NewIndexKey(runtime.AppendESC(make([]byte, 0, 256), runtime.CanonicalHost(host)), nil), runtime.MatchKey{Path: path}).(*nestedv1.Rule)
-	return m, ok
-}
-
-// PeekAllByPath yields the rows of MatchByPath from memory, as Peek does.
-func (t RuleTable) PeekAllByPath(host string, path string) iter.Seq2[RuleKey, *nestedv1.Rule] {
-	return func(yield func(RuleKey, *nestedv1.Rule) bool) {
-		runtime.PeekAllIndex(t.Table, "by_path", runtime.NewIndexKey(runtime.AppendESC(make([]byte, 0, 256), runtime.CanonicalHost(host)), nil), runtime.MatchKey{Path: path}, func(k, m any) bool { return yield(*k.(*RuleKey), m.(*nestedv1.Rule)) })
+		runtime.PeekAllIndex(t.Table, "by_url", runtime.IndexKey{}, runtime.MatchKey{Host: host, Path: path}, func(k, m any) bool { return yield(*k.(*RuleKey), m.(*nestedv1.Rule)) })
 	}
 }
 
@@ -451,7 +435,7 @@ func (w RuleWriter) Update(ctx context.Context, row *nestedv1.Rule, rev RuleRev)
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w RuleWriter) Mutate(ctx context.Context, key RuleKey, f func(row *nestedv1.Rule, exists bool) (*nestedv1.Rule, error)) (RuleRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

@@ -417,7 +417,7 @@ func (w GatewayWriter) Update(ctx context.Context, row *nestedv1.Gateway, rev Ga
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w GatewayWriter) Mutate(ctx context.Context, key GatewayKey, f func(row *nestedv1.Gateway, exists bool) (*nestedv1.Gateway, error)) (GatewayRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

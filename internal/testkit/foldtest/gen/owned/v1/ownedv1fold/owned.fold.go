@@ -231,7 +231,7 @@ func (w TunnelWriter) Update(ctx context.Context, row *ownedv1.Tunnel, rev Tunne
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w TunnelWriter) Mutate(ctx context.Context, key TunnelKey, f func(row *ownedv1.Tunnel, exists bool) (*ownedv1.Tunnel, error)) (TunnelRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -396,7 +396,7 @@ func (w NoteWriter) Update(ctx context.Context, row *ownedv1.Note, rev NoteRev) 
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w NoteWriter) Mutate(ctx context.Context, key NoteKey, f func(row *ownedv1.Note, exists bool) (*ownedv1.Note, error)) (NoteRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -559,7 +559,7 @@ func (w PolicyWriter) Update(ctx context.Context, row *ownedv1.Policy, rev Polic
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w PolicyWriter) Mutate(ctx context.Context, key PolicyKey, f func(row *ownedv1.Policy, exists bool) (*ownedv1.Policy, error)) (PolicyRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

@@ -195,7 +195,7 @@ func (w LeftWriter) Update(ctx context.Context, row *pairsv1.Left, rev LeftRev) 
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w LeftWriter) Mutate(ctx context.Context, key LeftKey, f func(row *pairsv1.Left, exists bool) (*pairsv1.Left, error)) (LeftRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -358,7 +358,7 @@ func (w RightWriter) Update(ctx context.Context, row *pairsv1.Right, rev RightRe
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w RightWriter) Mutate(ctx context.Context, key RightKey, f func(row *pairsv1.Right, exists bool) (*pairsv1.Right, error)) (RightRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

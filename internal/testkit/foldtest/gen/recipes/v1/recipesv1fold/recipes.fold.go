@@ -232,7 +232,7 @@ func (w RouteWriter) Update(ctx context.Context, row *recipesv1.Route, rev Route
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w RouteWriter) Mutate(ctx context.Context, key RouteKey, f func(row *recipesv1.Route, exists bool) (*recipesv1.Route, error)) (RouteRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -402,7 +402,7 @@ func (w RouteV2Writer) Update(ctx context.Context, row *recipesv1.RouteV2, rev R
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w RouteV2Writer) Mutate(ctx context.Context, key RouteV2Key, f func(row *recipesv1.RouteV2, exists bool) (*recipesv1.RouteV2, error)) (RouteV2Rev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -569,7 +569,7 @@ func (w NoteWriter) Update(ctx context.Context, row *recipesv1.Note, rev NoteRev
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w NoteWriter) Mutate(ctx context.Context, key NoteKey, f func(row *recipesv1.Note, exists bool) (*recipesv1.Note, error)) (NoteRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

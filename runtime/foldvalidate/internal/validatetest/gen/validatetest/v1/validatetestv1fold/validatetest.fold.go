@@ -233,7 +233,7 @@ func (w AccountWriter) Update(ctx context.Context, row *validatetestv1.Account, 
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w AccountWriter) Mutate(ctx context.Context, key AccountKey, f func(row *validatetestv1.Account, exists bool) (*validatetestv1.Account, error)) (AccountRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -400,7 +400,7 @@ func (w SecretWriter) Update(ctx context.Context, row *validatetestv1.Secret, re
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w SecretWriter) Mutate(ctx context.Context, key SecretKey, f func(row *validatetestv1.Secret, exists bool) (*validatetestv1.Secret, error)) (SecretRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -567,7 +567,7 @@ func (w BrokenWriter) Update(ctx context.Context, row *validatetestv1.Broken, re
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w BrokenWriter) Mutate(ctx context.Context, key BrokenKey, f func(row *validatetestv1.Broken, exists bool) (*validatetestv1.Broken, error)) (BrokenRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

@@ -237,7 +237,7 @@ func (w HostWriter) Update(ctx context.Context, row *basicv1.Host, rev HostRev) 
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w HostWriter) Mutate(ctx context.Context, key HostKey, f func(row *basicv1.Host, exists bool) (*basicv1.Host, error)) (HostRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -405,7 +405,7 @@ func (w Host_SlotWriter) Update(ctx context.Context, row *basicv1.Host_Slot, rev
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w Host_SlotWriter) Mutate(ctx context.Context, key Host_SlotKey, f func(row *basicv1.Host_Slot, exists bool) (*basicv1.Host_Slot, error)) (Host_SlotRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -576,7 +576,7 @@ func (w OriginWriter) Update(ctx context.Context, row *basicv1.HttpOrigin, rev O
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w OriginWriter) Mutate(ctx context.Context, key OriginKey, f func(row *basicv1.HttpOrigin, exists bool) (*basicv1.HttpOrigin, error)) (OriginRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

@@ -149,7 +149,7 @@ func (w UserWriter) Update(ctx context.Context, row *basicv1.User, rev UserRev) 
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w UserWriter) Mutate(ctx context.Context, key UserKey, f func(row *basicv1.User, exists bool) (*basicv1.User, error)) (UserRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

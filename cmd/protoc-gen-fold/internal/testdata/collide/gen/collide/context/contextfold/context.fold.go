@@ -155,7 +155,7 @@ func (w ItemWriter) Update(ctx context.Context, row *contextpb.Item, rev ItemRev
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w ItemWriter) Mutate(ctx context.Context, key ItemKey, f func(row *contextpb.Item, exists bool) (*contextpb.Item, error)) (ItemRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

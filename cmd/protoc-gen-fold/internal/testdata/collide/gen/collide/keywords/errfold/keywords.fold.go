@@ -303,7 +303,7 @@ func (w WordWriter) Update(ctx context.Context, row *errpb.Word, rev WordRev) (W
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w WordWriter) Mutate(ctx context.Context, key WordKey, f func(row *errpb.Word, exists bool) (*errpb.Word, error)) (WordRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -479,7 +479,7 @@ func (w NameWriter) Update(ctx context.Context, row *errpb.Name, rev NameRev) (N
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w NameWriter) Mutate(ctx context.Context, key NameKey, f func(row *errpb.Name, exists bool) (*errpb.Name, error)) (NameRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -660,7 +660,7 @@ func (w ImportWriter) Update(ctx context.Context, row *errpb.Import, rev ImportR
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w ImportWriter) Mutate(ctx context.Context, key ImportKey, f func(row *errpb.Import, exists bool) (*errpb.Import, error)) (ImportRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -828,7 +828,7 @@ func (w GetWriter) Update(ctx context.Context, row *errpb.Get, rev GetRev) (GetR
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w GetWriter) Mutate(ctx context.Context, key GetKey, f func(row *errpb.Get, exists bool) (*errpb.Get, error)) (GetRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

@@ -190,7 +190,7 @@ func (w RunWriter) Update(ctx context.Context, row *delimitedv1.Run, rev RunRev)
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w RunWriter) Mutate(ctx context.Context, key RunKey, f func(row *delimitedv1.Run, exists bool) (*delimitedv1.Run, error)) (RunRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

@@ -232,7 +232,7 @@ func (w EntryWriter) Update(ctx context.Context, row *fillv1.Entry, rev EntryRev
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w EntryWriter) Mutate(ctx context.Context, key EntryKey, f func(row *fillv1.Entry, exists bool) (*fillv1.Entry, error)) (EntryRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -395,7 +395,7 @@ func (w OnlyWriter) Update(ctx context.Context, row *fillv1.Only, rev OnlyRev) (
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w OnlyWriter) Mutate(ctx context.Context, key OnlyKey, f func(row *fillv1.Only, exists bool) (*fillv1.Only, error)) (OnlyRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

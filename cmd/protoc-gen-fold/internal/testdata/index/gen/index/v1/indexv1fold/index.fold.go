@@ -443,7 +443,7 @@ func (w ItemWriter) Update(ctx context.Context, row *indexv1.Item, rev ItemRev) 
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w ItemWriter) Mutate(ctx context.Context, key ItemKey, f func(row *indexv1.Item, exists bool) (*indexv1.Item, error)) (ItemRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -668,7 +668,7 @@ func (w UnorderedWriter) UpdateAt(ctx context.Context, key UnorderedKey, row *in
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w UnorderedWriter) Mutate(ctx context.Context, key UnorderedKey, f func(row *indexv1.Unordered, exists bool) (*indexv1.Unordered, error)) (UnorderedRev, error) {
 	return w.KeyedWriter.Mutate(ctx, key, f)
 }

@@ -433,7 +433,7 @@ func (w PlainWriter) Update(ctx context.Context, row *keysv1.Plain, rev PlainRev
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w PlainWriter) Mutate(ctx context.Context, key PlainKey, f func(row *keysv1.Plain, exists bool) (*keysv1.Plain, error)) (PlainRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -616,7 +616,7 @@ func (w MomentWriter) Update(ctx context.Context, row *keysv1.Moment, rev Moment
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w MomentWriter) Mutate(ctx context.Context, key MomentKey, f func(row *keysv1.Moment, exists bool) (*keysv1.Moment, error)) (MomentRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -807,7 +807,7 @@ func (w FilledWriter) Update(ctx context.Context, row *keysv1.Filled, rev Filled
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w FilledWriter) Mutate(ctx context.Context, key FilledKey, f func(row *keysv1.Filled, exists bool) (*keysv1.Filled, error)) (FilledRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -1002,7 +1002,7 @@ func (w LeaseWriter) UpdateAt(ctx context.Context, key LeaseKey, row *keysv1.Lea
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w LeaseWriter) Mutate(ctx context.Context, key LeaseKey, f func(row *keysv1.Lease, exists bool) (*keysv1.Lease, error)) (LeaseRev, error) {
 	return w.KeyedWriter.Mutate(ctx, key, f)
 }
@@ -1190,7 +1190,7 @@ func (w BlobWriter) UpdateAt(ctx context.Context, key BlobKey, row *keysv1.Blob,
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w BlobWriter) Mutate(ctx context.Context, key BlobKey, f func(row *keysv1.Blob, exists bool) (*keysv1.Blob, error)) (BlobRev, error) {
 	return w.KeyedWriter.Mutate(ctx, key, f)
 }
@@ -1362,7 +1362,7 @@ func (w MixedWriter) UpdateAt(ctx context.Context, key MixedKey, row *keysv1.Mix
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w MixedWriter) Mutate(ctx context.Context, key MixedKey, f func(row *keysv1.Mixed, exists bool) (*keysv1.Mixed, error)) (MixedRev, error) {
 	return w.KeyedWriter.Mutate(ctx, key, f)
 }

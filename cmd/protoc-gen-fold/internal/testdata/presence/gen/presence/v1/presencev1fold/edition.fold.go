@@ -167,7 +167,7 @@ func (w EditionWriter) Update(ctx context.Context, row *presencev1.Edition, rev 
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w EditionWriter) Mutate(ctx context.Context, key EditionKey, f func(row *presencev1.Edition, exists bool) (*presencev1.Edition, error)) (EditionRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

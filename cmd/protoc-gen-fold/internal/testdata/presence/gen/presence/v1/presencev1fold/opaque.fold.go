@@ -158,7 +158,7 @@ func (w OpaqueWriter) Update(ctx context.Context, row *presencev1.Opaque, rev Op
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w OpaqueWriter) Mutate(ctx context.Context, key OpaqueKey, f func(row *presencev1.Opaque, exists bool) (*presencev1.Opaque, error)) (OpaqueRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

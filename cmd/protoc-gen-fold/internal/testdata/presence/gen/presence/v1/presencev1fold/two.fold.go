@@ -164,7 +164,7 @@ func (w TwoWriter) Update(ctx context.Context, row *presencev1.Two, rev TwoRev) 
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w TwoWriter) Mutate(ctx context.Context, key TwoKey, f func(row *presencev1.Two, exists bool) (*presencev1.Two, error)) (TwoRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

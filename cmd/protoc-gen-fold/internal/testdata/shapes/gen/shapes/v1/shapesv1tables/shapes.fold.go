@@ -313,7 +313,7 @@ func (w SettingsWriter) Update(ctx context.Context, row *shapesv1.Settings, rev 
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w SettingsWriter) Mutate(ctx context.Context, key SettingsKey, f func(row *shapesv1.Settings, exists bool) (*shapesv1.Settings, error)) (SettingsRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -491,7 +491,7 @@ func (w BlobWriter) Update(ctx context.Context, row *shapesv1.Blob, rev BlobRev)
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w BlobWriter) Mutate(ctx context.Context, key BlobKey, f func(row *shapesv1.Blob, exists bool) (*shapesv1.Blob, error)) (BlobRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -660,7 +660,7 @@ func (w TreeWriter) Update(ctx context.Context, row *shapesv1.Tree, rev TreeRev)
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w TreeWriter) Mutate(ctx context.Context, key TreeKey, f func(row *shapesv1.Tree, exists bool) (*shapesv1.Tree, error)) (TreeRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -831,7 +831,7 @@ func (w MetaWriter) Update(ctx context.Context, row *shapesv1.Meta, rev MetaRev)
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w MetaWriter) Mutate(ctx context.Context, key MetaKey, f func(row *shapesv1.Meta, exists bool) (*shapesv1.Meta, error)) (MetaRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -1004,7 +1004,7 @@ func (w LeafWriter) Update(ctx context.Context, row *shapesv1.Leaf, rev LeafRev)
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w LeafWriter) Mutate(ctx context.Context, key LeafKey, f func(row *shapesv1.Leaf, exists bool) (*shapesv1.Leaf, error)) (LeafRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

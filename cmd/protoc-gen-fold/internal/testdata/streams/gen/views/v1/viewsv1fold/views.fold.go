@@ -308,7 +308,7 @@ func (w OrderWriter) Update(ctx context.Context, row *viewsv1.Order, rev OrderRe
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w OrderWriter) Mutate(ctx context.Context, key OrderKey, f func(row *viewsv1.Order, exists bool) (*viewsv1.Order, error)) (OrderRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

@@ -309,7 +309,7 @@ func (w TextWriter) Update(ctx context.Context, row *typesv1.Text, rev TextRev) 
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w TextWriter) Mutate(ctx context.Context, key TextKey, f func(row *typesv1.Text, exists bool) (*typesv1.Text, error)) (TextRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -529,7 +529,7 @@ func (w NumberWriter) Update(ctx context.Context, row *typesv1.Number, rev Numbe
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w NumberWriter) Mutate(ctx context.Context, key NumberKey, f func(row *typesv1.Number, exists bool) (*typesv1.Number, error)) (NumberRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -710,7 +710,7 @@ func (w WideWriter) Update(ctx context.Context, row *typesv1.Wide, rev WideRev) 
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w WideWriter) Mutate(ctx context.Context, key WideKey, f func(row *typesv1.Wide, exists bool) (*typesv1.Wide, error)) (WideRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }
@@ -890,7 +890,7 @@ func (w ChoiceWriter) Update(ctx context.Context, row *typesv1.Choice, rev Choic
 
 // Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
 // For a row that does not exist, f receives only the key's fields. f may change and return its argument.
-// Like any write, it removes the row's TTL, unless the writer has fold.WithTTL, which starts a new one.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
 func (w ChoiceWriter) Mutate(ctx context.Context, key ChoiceKey, f func(row *typesv1.Choice, exists bool) (*typesv1.Choice, error)) (ChoiceRev, error) {
 	return w.Writer.Mutate(ctx, key, f)
 }

@@ -1,0 +1,86 @@
+package healing
+
+import (
+	"errors"
+	"net"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/typedfold/fold"
+	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/internal/testkit/foldtest/gen/life/v1/lifev1fold"
+	"github.com/typedfold/fold/internal/testkit/nodetest"
+)
+
+// The sleeps in this file are on virtual time.
+
+// openOnALink returns two nodes that share a connection with the options, which fails while cut is true.
+func (f *plainFleet) openOnALink(cut *atomic.Bool, options ...nats.Option) (nodes [2]*itemDB) {
+	link := f.server.Tap(func(c net.Conn, p []byte) (int, error) {
+		if cut.Load() {
+			return 0, errors.Join(net.ErrClosed, c.Close())
+		}
+		return c.Write(p)
+	}, nil)
+	nc := testkit.Value(nats.Connect(f.server.URL(), append(options, link)...))
+	f.Cleanup(nc.Close)
+
+	var opening sync.WaitGroup
+	for i := range nodes {
+		dir, log := f.TempDir(), nodetest.Log(f.T)
+		opening.Go(func() {
+			nodes[i] = testkit.Value(fold.Open(f.ctx, nc, dir, lifev1fold.Edge, log, nodetest.NoBallast, onVirtualTime))
+		})
+	}
+	opening.Wait()
+	for _, db := range nodes {
+		f.Cleanup(func() { testkit.Must(f.T, db.Close()) })
+	}
+	return nodes
+}
+
+func (f *plainFleet) wantProbes(db *itemDB, want int) {
+	f.Helper()
+	for _, path := range []string{"/readyz", "/livez"} {
+		if code, page := nodetest.Get(db.Node, path); code != want {
+			f.Errorf("%s answers %d %s, want %d", path, code, page, want)
+		}
+	}
+}
+
+func TestAPlainConnectionOutlastsALongOutage(t *testing.T) {
+	withPlainFleet(t, "", func(f *plainFleet, first *itemDB) {
+		var cut atomic.Bool
+		nodes := f.openOnALink(&cut)
+		cut.Store(true)
+		time.Sleep(10 * time.Minute)
+		f.wantProbes(nodes[0], http.StatusOK)
+
+		cut.Store(false)
+		f.put(first, "later", 1, "")
+		time.Sleep(time.Minute)
+		for _, db := range nodes {
+			f.wantServed(db, "later", true)
+		}
+	})
+}
+
+func TestAClosedConnectionFailsTheProbesOnceARestartWouldHelp(t *testing.T) {
+	withPlainFleet(t, "", func(f *plainFleet, _ *itemDB) {
+		var cut atomic.Bool
+		db := f.openOnALink(&cut, nats.MaxReconnects(2))[0]
+		cut.Store(true)
+		time.Sleep(10 * time.Minute)
+		f.wantProbes(db, http.StatusOK)
+
+		cut.Store(false)
+		time.Sleep(15 * time.Second)
+		f.wantProbes(db, http.StatusServiceUnavailable)
+		f.wantServed(db, "a", true)
+	})
+}

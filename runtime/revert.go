@@ -98,8 +98,9 @@ type Reverted[K Key] struct {
 }
 
 // Revert gives the rows in a prefix the values that this node read at an earlier time, and returns once the fold has applied
-// that. It writes each row to the bucket, with its content type and TTL, on condition that the row has not been written since. The
-// writes are not atomic; after an error the result lists those that are known to be done.
+// that. It writes each row to the bucket, with its content type and the rest of its TTL, on condition that the row has
+// not been written since. The writes are not atomic; after an error the result lists those that are known
+// to be done.
 //
 // If the journal does not have the rows at that time, nothing is written and the error matches ErrNotCovered. That includes
 // a point past the bucket's end, and a prefix with neither rows nor changes. If a row is Lost, or is Later although the options

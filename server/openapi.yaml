@@ -395,7 +395,7 @@ components:
       type: object
       additionalProperties: false
       properties:
-        replicas: {type: integer, minimum: 0, maximum: 5, description: 0 means 1. More than 1 needs a cluster.}
+        replicas: {type: integer, minimum: 0, maximum: 5, description: "0 means 3 on a cluster of 2.12.1 or later without a storage limit, or else 1."}
         memory: {type: boolean}
         retention: {$ref: "#/components/schemas/Retention"}
     Stream:

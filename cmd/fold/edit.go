@@ -74,7 +74,8 @@ func (w *editCommand) edit(ctx context.Context, args []string) error {
 		return err
 	}
 	kept := "your version is kept in " + path + ", which " + w.backquoted("apply", "-f", path) + " writes"
-	if w.table.Codec.HasStatus() || w.old.TTL != 0 { // apply would refuse the status in the file, and remove the TTL
+	// apply would refuse a status or a duplicate in the file, and remove the TTL.
+	if w.table.Codec.HasStatus() || w.old.TTL != 0 || errors.Is(err, runtime.ErrDuplicate) {
 		again := append([]string{"edit"}, rowArgs(w.table, key)...)
 		kept = "your version is kept in " + path + "; run " + w.backquoted(again...) + ", and copy your changes from there"
 	}

@@ -167,6 +167,8 @@ func TestGetAsWarnsOnlyIfNodesMayKeepMoreRows(t *testing.T) {
 
 	check("before an eviction", false)
 	w.evictFirstRow()
+	check("in a bucket with only TTLs", false)
+	w.setMaxAge(t, time.Hour)
 	check("after an eviction", true)
 	w.file("proto/a.proto", strings.Replace(firstPattern, `owner: "session"`, "on_age_out: ON_AGE_OUT_DROP", 1))
 	check("for a table that drops", false)

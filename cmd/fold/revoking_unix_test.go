@@ -115,6 +115,12 @@ func TestKeyOfTheRevokingGuideExpires(t *testing.T) {
 	})
 }
 
+func (w *world) setMaxAge(t *testing.T, maxAge time.Duration) {
+	config := testkit.Value(w.js.Stream(t.Context(), "KV_test")).CachedInfo().Config
+	config.MaxAge, config.Duplicates = maxAge, time.Second
+	testkit.Value(w.js.UpdateStream(t.Context(), config))
+}
+
 func TestRevokingAKeyThatOnlyNodesHave(t *testing.T) {
 	w := newRowWorld(t)
 	const key, revoke = "route.t.a", "delete Route tenant=t domain=a --purge --wait"
@@ -125,9 +131,7 @@ func TestRevokingAKeyThatOnlyNodesHave(t *testing.T) {
 		return held.Revision != 0
 	}
 	w.expect("put Route --wait {tenant: t, domain: a}", cli.ExitOK)
-	config := testkit.Value(w.js.Stream(t.Context(), "KV_test")).CachedInfo().Config
-	config.MaxAge, config.Duplicates = time.Second, time.Second
-	testkit.Value(w.js.UpdateStream(t.Context(), config))
+	w.setMaxAge(t, time.Second)
 	testkit.Eventually(t, "the value expires", func() bool {
 		_, err := w.bucket.Get(t.Context(), key)
 		return errors.Is(err, kv.ErrKeyNotFound)
@@ -174,6 +178,7 @@ func TestEditWarnsOfATTLThatNodesIgnore(t *testing.T) {
 // In a table with an owner, a delete of an absent row writes nothing.
 func TestDeleteThatWritesNothingProvesNothing(t *testing.T) {
 	w := newRowWorld(t)
+	w.setMaxAge(t, time.Hour)
 	joinedNode(t, w.js, "test", "a", nil)
 	w.expect("delete Tunnel id=a --bucket test --ignore-not-found --wait", cli.ExitFailed, "nodes keep one that has expired", "--force")
 }

@@ -22,7 +22,7 @@ import (
 	"github.com/typedfold/fold/examples/routes/router"
 )
 
-var createBucket = fold.CreateBucket(fold.BucketConfig{}) // on a cluster, set Replicas: 3
+var createBucket = fold.CreateBucket(fold.BucketConfig{})
 
 // serve runs the router until ctx ends. It then warns the load balancer, finishes the requests and closes the folds.
 func serve(ctx context.Context, args []string, stdout, stderr io.Writer) error {

@@ -54,8 +54,9 @@ type BucketConfig struct {
 	MaxValueSize int32
 	// DiscardOld makes a full bucket evict its oldest messages. By default it rejects new ones.
 	DiscardOld bool
-	// Replicas is the number of replicas, from 1 (the default) to 5. If it is unset, creating the bucket on a cluster
-	// logs a warning to the logger of fold.Open, or else to slog.Default().
+	// Replicas is the number of replicas, from 1 to 5. The default is 3 on a cluster of 2.12.1 or later whose account
+	// has no storage limit, and otherwise 1. On a cluster, that logs a warning to the logger of fold.Open, or else to
+	// slog.Default().
 	Replicas  int
 	Placement *jetstream.Placement
 	// Compression enables S2 compression on the server.

@@ -29,8 +29,8 @@ type database = fold.DB[ingressv1fold.IngressTables]
 func (r *router) open(ctx context.Context, nc *nats.Conn, dir, name string, more ...fold.Option) (*database, error) {
 	options := []fold.Option{
 		fold.Follow(r.apply, ingressv1fold.RouteDesc),
-		fold.CreateBucket(fold.BucketConfig{}), // on a cluster, set Replicas: 3
-		fold.Join(name, nil),                   // so that fold put --wait waits for this router
+		fold.CreateBucket(fold.BucketConfig{}),
+		fold.Join(name, nil), // so that fold put --wait waits for this router
 	}
 	db, err := fold.Open(ctx, nc, dir, ingressv1fold.Ingress, append(options, more...)...)
 	if err != nil {

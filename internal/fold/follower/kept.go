@@ -65,7 +65,8 @@ func (f *Follower) TablePatterns() (kept, dropped []string) {
 	return f.cfg.KeptTables, strings.Fields(f.cfg.MirroredID)
 }
 
-// StoresRow reports whether the store keeps an evicted row at key, as it also does for a key of no table.
+// StoresRow reports whether the store keeps an evicted row at key. It does so for a key of no table too, unless some
+// table drops its rows.
 func (f *Follower) StoresRow(key string) bool { return f.cfg.Tables.KindOf(key) == protocol.RowKept }
 
 // LacksRow reports whether a table would keep a row at key, and the store is known to have none.

@@ -18,11 +18,10 @@ const (
 		"lack evicted writes and still be accepted; use `fold export DIR --publish URL --key KEY`"
 
 	ttlsText    = "allows TTLs, so a node that starts after an overwrite or a delete reports that rows may be missing"
-	dropExpired = "in the proto file, give each table that is not for sessions " +
+	dropExpired = "give each table that is not for sessions " +
 		"on_age_out: ON_AGE_OUT_DROP"
-	keepEvicted = "to keep evicted rows instead, run nodes with fold.Artifacts, " +
-		"and with Config.NATS.NoTTLs if nobody writes with a TTL"
-	ttlsHint = "if rows should go when they expire, then " + dropExpired + "; " + keepEvicted
+	noTTLs   = "set Config.NATS.NoTTLs if nobody writes with a TTL"
+	ttlsHint = "to end those reports, " + dropExpired + ", or " + noTTLs
 )
 
 // enoughHotKeys is how many overwritten keys a size limit should allow for, if the bucket has no more keys than that.

@@ -1547,7 +1547,7 @@ func (x *Retention) GetMaxRecords() uint64 {
 type CreateStreamRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Addr  string                 `protobuf:"bytes,1,opt,name=addr,proto3" json:"addr,omitempty"`
-	// The number of copies in the cluster. 0 means 1.
+	// The number of copies in the cluster. 0 means 3 on a cluster of 2.12.1 or later without a storage limit, or else 1.
 	Replicas      uint32     `protobuf:"varint,2,opt,name=replicas,proto3" json:"replicas,omitempty"`
 	Memory        bool       `protobuf:"varint,3,opt,name=memory,proto3" json:"memory,omitempty"`
 	Retention     *Retention `protobuf:"bytes,4,opt,name=retention,proto3" json:"retention,omitempty"`

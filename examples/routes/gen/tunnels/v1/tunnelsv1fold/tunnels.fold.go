@@ -178,13 +178,13 @@ func (t RuleTable) Reconcile(ctx context.Context, f func(ctx context.Context, ke
 func (t RuleTable) At(s *runtime.Snapshot) RuleTable { return RuleTable{t.Table.At(s)} }
 
 // MatchByURL yields the rows that match by host and path, the most specific first.
-// If a host has rows but none of them matches, the lookup falls through to the rows of a wildcard.
+// Only the most specific host that has rows counts, even if none of them matches.
 func (t RuleTable) MatchByURL(ctx context.Context, host string, path string, opts ...runtime.ReadOption) iter.Seq2[RuleRow, error] {
 	return runtime.MatchIndex[RuleKey, *tunnelsv1.Rule](ctx, t.Table, "by_url", runtime.IndexKey{}, runtime.MatchKey{Host: host, Path: path}, opts...)
 }
 
 // PeekByURL returns the first row of MatchByURL from memory, as Peek does.
-// If a host has rows but none of them matches, the lookup falls through to the rows of a wildcard.
+// Only the most specific host that has rows counts, even if none of them matches.
 func (t RuleTable) PeekByURL(host string, path string) (*tunnelsv1.Rule, bool) {
 	m, ok := runtime.PeekIndex(t.Table, "by_url", runtime.IndexKey{}, runtime.MatchKey{Host: host, Path: path}).(*tunnelsv1.Rule)
 	return m, ok

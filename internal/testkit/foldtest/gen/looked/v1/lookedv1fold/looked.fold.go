@@ -242,13 +242,13 @@ func (t ServiceTable) PeekAllByHost(hosts string) iter.Seq2[ServiceKey, *lookedv
 }
 
 // MatchByLabel yields the rows that match by element of hosts and path, the most specific first.
-// If a host has rows but none of them matches, the lookup falls through to the rows of a wildcard.
+// Only the most specific host that has rows counts, even if none of them matches.
 func (t ServiceTable) MatchByLabel(ctx context.Context, hosts string, path string, opts ...runtime.ReadOption) iter.Seq2[ServiceRow, error] {
 	return runtime.MatchIndex[ServiceKey, *lookedv1.Service](ctx, t.Table, "by_label", runtime.IndexKey{}, runtime.MatchKey{Host: hosts, Path: path}, opts...)
 }
 
 // PeekByLabel returns the first row of MatchByLabel from memory, as Peek does.
-// If a host has rows but none of them matches, the lookup falls through to the rows of a wildcard.
+// Only the most specific host that has rows counts, even if none of them matches.
 func (t ServiceTable) PeekByLabel(hosts string, path string) (*lookedv1.Service, bool) {
 	m, ok := runtime.PeekIndex(t.Table, "by_label", runtime.IndexKey{}, runtime.MatchKey{Host: hosts, Path: path}).(*lookedv1.Service)
 	return m, ok
@@ -300,13 +300,13 @@ func (t ServiceTable) PeekAllByPath(path string) iter.Seq2[ServiceKey, *lookedv1
 }
 
 // MatchByClient yields the rows that match by element of hosts, path and clients, the most specific first.
-// If a host has rows but none of them matches, the lookup falls through to the rows of a wildcard.
+// Only the most specific host that has rows counts, even if none of them matches.
 func (t ServiceTable) MatchByClient(ctx context.Context, hosts string, path string, clients netip.Addr, opts ...runtime.ReadOption) iter.Seq2[ServiceRow, error] {
 	return runtime.MatchIndex[ServiceKey, *lookedv1.Service](ctx, t.Table, "by_client", runtime.IndexKey{}, runtime.MatchKey{Host: hosts, Path: path, Addr: clients}, opts...)
 }
 
 // PeekByClient returns the first row of MatchByClient from memory, as Peek does.
-// If a host has rows but none of them matches, the lookup falls through to the rows of a wildcard.
+// Only the most specific host that has rows counts, even if none of them matches.
 func (t ServiceTable) PeekByClient(hosts string, path string, clients netip.Addr) (*lookedv1.Service, bool) {
 	m, ok := runtime.PeekIndex(t.Table, "by_client", runtime.IndexKey{}, runtime.MatchKey{Host: hosts, Path: path, Addr: clients}).(*lookedv1.Service)
 	return m, ok

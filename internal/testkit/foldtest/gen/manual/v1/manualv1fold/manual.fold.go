@@ -308,13 +308,13 @@ func (t SiteTable) Reconcile(ctx context.Context, f func(ctx context.Context, ke
 func (t SiteTable) At(s *runtime.Snapshot) SiteTable { return SiteTable{t.Table.At(s)} }
 
 // MatchByURL yields the rows that match by host and path, the most specific first.
-// If a host has rows but none of them matches, the lookup falls through to the rows of a wildcard.
+// Only the most specific host that has rows counts, even if none of them matches.
 func (t SiteTable) MatchByURL(ctx context.Context, host string, path string, opts ...runtime.ReadOption) iter.Seq2[SiteRow, error] {
 	return runtime.MatchIndex[SiteKey, *manualv1.Site](ctx, t.Table, "by_url", runtime.IndexKey{}, runtime.MatchKey{Host: host, Path: path}, opts...)
 }
 
 // PeekByURL returns the first row of MatchByURL from memory, as Peek does.
-// If a host has rows but none of them matches, the lookup falls through to the rows of a wildcard.
+// Only the most specific host that has rows counts, even if none of them matches.
 func (t SiteTable) PeekByURL(host string, path string) (*manualv1.Site, bool) {
 	m, ok := runtime.PeekIndex(t.Table, "by_url", runtime.IndexKey{}, runtime.MatchKey{Host: host, Path: path}).(*manualv1.Site)
 	return m, ok

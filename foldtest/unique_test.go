@@ -16,6 +16,8 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	indexedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1"
 	indexed "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1/indexedv1fold"
+	matchedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/matched/v1"
+	matched "github.com/typedfold/fold/internal/testkit/foldtest/gen/matched/v1/matchedv1fold"
 	nestedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/nested/v1"
 	nested "github.com/typedfold/fold/internal/testkit/foldtest/gen/nested/v1/nestedv1fold"
 	"github.com/typedfold/fold/runtime/kv"
@@ -190,4 +192,10 @@ func TestAnEmptySecretFindsNoRowEvenIfItIsSet(t *testing.T) {
 		}
 	}
 	testkit.Value(db.Tables.Client.Plan(ctx, []*nestedv1.Client{revoked("c"), revoked("d")}))
+}
+
+func TestAUniqueValueThatIsOnlyInTheKey(t *testing.T) {
+	leases := foldtest.Open(t, matched.Leases).Tables.Lease
+	testkit.Value(leases.Put(t.Context(), &matchedv1.Lease{Tenant: "a", Domain: "shop"}))
+	wantDuplicate(t, "Put", errorOf(leases.Put(t.Context(), &matchedv1.Lease{Tenant: "b", Domain: "shop"})))
 }

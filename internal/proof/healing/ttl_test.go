@@ -55,7 +55,7 @@ func TestAStoppedNodeLosesOnlyTheRowsThatHaveEnded(t *testing.T) {
 		db := f.open(home)
 		f.age() // the max age evicts the rows of the group a
 		f.allowTTLs(0)
-		for _, group := range []string{"late", "stays"} {
+		for _, group := range []string{"stays", "late"} {
 			f.put(db, group, 1, "")
 		}
 		f.putWithTTL(db, "known", time.Minute)
@@ -98,5 +98,27 @@ func TestMutateKeepsADeadline(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		f.wantServed(db, "busy", false)
 		f.wantServed(db, "confirmed", true)
+	})
+}
+
+func TestAMaxAgeThatANodeNeverSawCostsItNoRow(t *testing.T) {
+	withPlainFleet(t, "", func(f *plainFleet, other *itemDB) {
+		f.allowTTLs(0)
+		home := f.TempDir()
+		db := f.open(home)
+		for _, group := range []string{"old", "older"} {
+			f.put(db, group, 1, "")
+		}
+		testkit.Must(f.T, db.Close())
+
+		f.allowTTLs(keptAge)
+		f.allowTTLs(0)
+		f.putWithTTL(other, "unrelated", time.Second)
+		testkit.Must(f.T, other.Close())
+		time.Sleep(time.Minute)
+
+		db = f.open(home)
+		time.Sleep(time.Minute)
+		f.wantRows(db, 5)
 	})
 }

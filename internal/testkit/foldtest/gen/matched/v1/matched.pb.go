@@ -161,6 +161,59 @@ func (x *Site) GetOrigin() string {
 	return ""
 }
 
+// Lease has its unique value in the key only.
+type Lease struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Tenant        string                 `protobuf:"bytes,1,opt,name=tenant,proto3" json:"tenant,omitempty"`
+	Domain        string                 `protobuf:"bytes,2,opt,name=domain,proto3" json:"domain,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Lease) Reset() {
+	*x = Lease{}
+	mi := &file_matched_v1_matched_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Lease) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Lease) ProtoMessage() {}
+
+func (x *Lease) ProtoReflect() protoreflect.Message {
+	mi := &file_matched_v1_matched_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Lease.ProtoReflect.Descriptor instead.
+func (*Lease) Descriptor() ([]byte, []int) {
+	return file_matched_v1_matched_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Lease) GetTenant() string {
+	if x != nil {
+		return x.Tenant
+	}
+	return ""
+}
+
+func (x *Lease) GetDomain() string {
+	if x != nil {
+		return x.Domain
+	}
+	return ""
+}
+
 var File_matched_v1_matched_proto protoreflect.FileDescriptor
 
 const file_matched_v1_matched_proto_rawDesc = "" +
@@ -185,7 +238,12 @@ const file_matched_v1_matched_proto_rawDesc = "" +
 	"\x06domain\x18\x02 \x01(\tR\x06domain\x12\x16\n" +
 	"\x06origin\x18\x03 \x01(\tR\x06origin:5\xca\xc8\xf2\xb7\f/\n" +
 	"\x18served.{tenant}.{domain}(\x022\x11\n" +
-	"\aby_host\"\x06domainBZ\xca\xc8\xf2\xb7\f\x06\n" +
+	"\aby_host\"\x06domain\"y\n" +
+	"\x05Lease\x12\x16\n" +
+	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x16\n" +
+	"\x06domain\x18\x02 \x01(\tR\x06domain:@\xca\xc8\xf2\xb7\f:\n" +
+	"\x17lease.{tenant}.{domain}\x1a\x06leases(\x022\x15\n" +
+	"\tby_domain\x12\x06domain\x18\x01BZ\xca\xc8\xf2\xb7\f\x06\n" +
 	"\x04testZLgithub.com/typedfold/fold/internal/testkit/foldtest/gen/matched/v1;matchedv1b\x06proto3"
 
 var (
@@ -200,10 +258,11 @@ func file_matched_v1_matched_proto_rawDescGZIP() []byte {
 	return file_matched_v1_matched_proto_rawDescData
 }
 
-var file_matched_v1_matched_proto_msgTypes = make([]protoimpl.MessageInfo, 2)
+var file_matched_v1_matched_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
 var file_matched_v1_matched_proto_goTypes = []any{
-	(*Rule)(nil), // 0: matched.v1.Rule
-	(*Site)(nil), // 1: matched.v1.Site
+	(*Rule)(nil),  // 0: matched.v1.Rule
+	(*Site)(nil),  // 1: matched.v1.Site
+	(*Lease)(nil), // 2: matched.v1.Lease
 }
 var file_matched_v1_matched_proto_depIdxs = []int32{
 	0, // [0:0] is the sub-list for method output_type
@@ -225,7 +284,7 @@ func file_matched_v1_matched_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_matched_v1_matched_proto_rawDesc), len(file_matched_v1_matched_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   2,
+			NumMessages:   3,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

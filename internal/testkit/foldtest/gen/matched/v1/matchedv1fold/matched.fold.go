@@ -89,6 +89,44 @@ type (
 	// UnimplementedSiteHooks implements SiteHooks with methods that do nothing. Avoid embedding it:
 	// it hides a missing or misspelt method from the compiler. Without LoadSite, a restart skips the stored rows.
 	UnimplementedSiteHooks struct{}
+	// LeaseKey is the key "lease.{tenant}.{domain}" in bucket "leases".
+	LeaseKey struct{ Tenant, Domain string }
+	// LeaseTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "leases" to fold.Open, and use Tables.Lease of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
+	// Lease has its unique value in the key only.
+	LeaseTable struct {
+		*runtime.Table[LeaseKey, *matchedv1.Lease]
+	}
+	// LeaseWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Lease has its methods, and a write returns once reads on this node see it.
+	LeaseWriter struct {
+		*runtime.Writer[LeaseKey, *matchedv1.Lease]
+	}
+	// LeaseRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	LeaseRow = runtime.Row[LeaseKey, *matchedv1.Lease]
+	// LeaseRows yields each LeaseRow with an error, which you must check.
+	LeaseRows = runtime.Rows[LeaseKey, *matchedv1.Lease]
+	// LeaseEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with LeaseDesc. There, a nil New means the row is gone.
+	LeaseEvent = runtime.Event[LeaseKey, *matchedv1.Lease]
+	// LeaseRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
+	LeaseRev = runtime.Rev[LeaseKey]
+	// LeasePrefix selects rows by the first parts of their keys; see LeaseAll.
+	LeasePrefix = runtime.Prefix[LeaseKey]
+	// LeaseOption configures the table for a program that uses package runtime directly.
+	LeaseOption = runtime.TableOption
+	// LeaseHooks is for WithLeaseHooks; see also fold.Follow. Implement both methods, or use LeaseHookFuncs.
+	LeaseHooks interface {
+		LoadLease(context.Context, LeaseRows) error     // the rows on disk, before the first apply; it can't reject one
+		ApplyLease(context.Context, []LeaseEvent) error // the changes, in revision order, before they are committed
+	}
+	// LeaseHookFuncs implements LeaseHooks with two functions. Either may be nil.
+	LeaseHookFuncs runtime.Hooks[LeaseKey, *matchedv1.Lease]
+	// UnimplementedLeaseHooks implements LeaseHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadLease, a restart skips the stored rows.
+	UnimplementedLeaseHooks struct{}
 )
 
 // RuleDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
@@ -96,6 +134,11 @@ var RuleDesc = runtime.DescOf(ParseRuleKey, RuleKeyOf)
 
 // SiteDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var SiteDesc = runtime.FillDescOf(ParseSiteKey, SiteKeyOf, func(m *matchedv1.Site, k SiteKey) error {
+	return runtime.FillKey(m).Set(k.Tenant, 1).Set(k.Domain, 2).End()
+})
+
+// LeaseDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
+var LeaseDesc = runtime.FillDescOf(ParseLeaseKey, LeaseKeyOf, func(m *matchedv1.Lease, k LeaseKey) error {
 	return runtime.FillKey(m).Set(k.Tenant, 1).Set(k.Domain, 2).End()
 })
 
@@ -505,5 +548,184 @@ func (h SiteHookFuncs) LoadSite(ctx context.Context, rows SiteRows) error {
 
 // ApplySite calls h.Apply, unless that is nil.
 func (h SiteHookFuncs) ApplySite(ctx context.Context, events []SiteEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
+func (k LeaseKey) AppendKey(dst []byte) ([]byte, error) {
+	return runtime.WriteKey(dst, "lease").ESC(k.Tenant).ESC(k.Domain).End()
+}
+
+// String returns the NATS key.
+func (k LeaseKey) String() string { return runtime.KeyString(k) }
+
+// ParseLeaseKey parses a NATS key of the table.
+func ParseLeaseKey(key string) (LeaseKey, error) {
+	r := runtime.ReadKey(key, "lease")
+	return runtime.ParsedKey(&r, LeaseKey{Tenant: r.ESC("tenant"), Domain: r.ESC("domain")})
+}
+
+// LeaseKeyOf returns the key of a row.
+func LeaseKeyOf(m *matchedv1.Lease) (LeaseKey, error) {
+	return LeaseKey{Tenant: m.GetTenant(), Domain: m.GetDomain()}, nil
+}
+
+// LeaseAll selects every row of the table.
+func LeaseAll() LeasePrefix { return runtime.PrefixOf(LeaseKey{}, 1) }
+
+// LeaseByTenant selects the rows with this tenant.
+func LeaseByTenant(tenant string) LeasePrefix { return runtime.PrefixOf(LeaseKey{Tenant: tenant}, 2) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t LeaseTable) Get(ctx context.Context, key LeaseKey) (*matchedv1.Lease, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t LeaseTable) GetRow(ctx context.Context, key LeaseKey) (LeaseRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
+// Peek panics without the option fold.Resident(LeaseDesc), and on a table from At.
+func (t LeaseTable) Peek(key LeaseKey) (*matchedv1.Lease, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as LeaseAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
+func (t LeaseTable) List(ctx context.Context, prefix LeasePrefix, opts ...runtime.ReadOption) iter.Seq2[LeaseRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t LeaseTable) PeekAll(prefix LeasePrefix) iter.Seq2[LeaseKey, *matchedv1.Lease] {
+	return t.Table.PeekAll(prefix)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t LeaseTable) Range(ctx context.Context, from runtime.Bound[LeaseKey], to runtime.Bound[LeaseKey], opts ...runtime.ReadOption) iter.Seq2[LeaseRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t LeaseTable) Count(ctx context.Context, prefix LeasePrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t LeaseTable) Watch(ctx context.Context, prefixes []LeasePrefix, opts ...runtime.WatchOption) iter.Seq2[LeaseEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t LeaseTable) Reconcile(ctx context.Context, f func(ctx context.Context, key LeaseKey, row *matchedv1.Lease) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t LeaseTable) At(s *runtime.Snapshot) LeaseTable { return LeaseTable{t.Table.At(s)} }
+
+// GetByDomain returns the row with this domain, or a *fold.NotUniqueError if there are several.
+func (t LeaseTable) GetByDomain(ctx context.Context, domain string) (LeaseRow, bool, error) {
+	return runtime.GetIndex[LeaseKey, *matchedv1.Lease](ctx, t.Table, "by_domain", runtime.NewIndexKey(runtime.AppendESC(nil, domain), nil))
+}
+
+// PeekByDomain returns the row of GetByDomain from memory, as Peek does. It returns false if there are several.
+func (t LeaseTable) PeekByDomain(domain string) (*matchedv1.Lease, bool) {
+	m, ok := runtime.PeekUnique(t.Table, "by_domain", runtime.NewIndexKey(runtime.AppendESC(make([]byte, 0, 256), domain), nil)).(*matchedv1.Lease)
+	return m, ok
+}
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w LeaseWriter) Put(ctx context.Context, row *matchedv1.Lease) (LeaseRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w LeaseWriter) Create(ctx context.Context, row *matchedv1.Lease) (LeaseRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w LeaseWriter) Update(ctx context.Context, row *matchedv1.Lease, rev LeaseRev) (LeaseRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
+func (w LeaseWriter) Mutate(ctx context.Context, key LeaseKey, f func(row *matchedv1.Lease, exists bool) (*matchedv1.Lease, error)) (LeaseRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
+func (w LeaseWriter) Delete(ctx context.Context, key LeaseKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w LeaseWriter) PutIn(batch *runtime.Batch, row *matchedv1.Lease) { w.Writer.PutIn(batch, row) }
+
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w LeaseWriter) CreateIn(batch *runtime.Batch, row *matchedv1.Lease) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w LeaseWriter) UpdateIn(batch *runtime.Batch, row *matchedv1.Lease, rev LeaseRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w LeaseWriter) DeleteIn(batch *runtime.Batch, key LeaseKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w LeaseWriter) Plan(ctx context.Context, rows []*matchedv1.Lease, prune ...LeasePrefix) (*runtime.Plan[LeaseKey, *matchedv1.Lease], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterLease adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterLease(b *runtime.Builder, opts ...LeaseOption) (LeaseTable, error) {
+	t, err := runtime.Register(b, LeaseDesc, opts...)
+	return LeaseTable{t}, err
+}
+
+// NewLeaseWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewLeaseWriter(b runtime.Bucket, opts ...runtime.WriterOption) LeaseWriter {
+	return LeaseWriter{runtime.NewWriter(b, LeaseDesc, opts...)}
+}
+
+// ParseLease parses one entry of the bucket. It needs no running node.
+func ParseLease(r runtime.RawEntry) (LeaseEvent, *runtime.Rejection) { return LeaseDesc.Parse(r) }
+
+// WithLeaseHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
+func WithLeaseHooks(h LeaseHooks) LeaseOption {
+	return runtime.HooksOf[LeaseHookFuncs](h, LeaseHooks.LoadLease, LeaseHooks.ApplyLease)
+}
+
+// LoadLease does nothing.
+func (UnimplementedLeaseHooks) LoadLease(context.Context, LeaseRows) error { return nil }
+
+// ApplyLease does nothing.
+func (UnimplementedLeaseHooks) ApplyLease(context.Context, []LeaseEvent) error { return nil }
+
+// LoadLease calls h.Load, unless that is nil.
+func (h LeaseHookFuncs) LoadLease(ctx context.Context, rows LeaseRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyLease calls h.Apply, unless that is nil.
+func (h LeaseHookFuncs) ApplyLease(ctx context.Context, events []LeaseEvent) error {
 	return runtime.CallHook(ctx, h.Apply, events)
 }

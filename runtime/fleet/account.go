@@ -69,7 +69,7 @@ func (c *lastCut) timeline(w follower.WatchEnd) shares.Timeline {
 
 // addAccount adds the account of a waiting node to an answer, or marks that as failed.
 func (r *responder) addAccount(a *answer) {
-	if a.Failed || !a.Node.stoppedByChangedLog() {
+	if a.Failed || !a.Node.LostLog {
 		return
 	}
 

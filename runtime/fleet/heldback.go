@@ -25,7 +25,7 @@ func (f recovery) HeldBack(ctx context.Context, p ahead.Permit) (holds ahead.Hol
 		return holds, err
 	}
 	nodes = slices.DeleteFunc(nodes, func(n Node) bool {
-		return !n.stoppedByChangedLog() || n.hasScope(p.Checked) || n.place.InMemory
+		return !n.LostLog || n.hasScope(p.Checked) || n.place.InMemory
 	})
 
 	type kind struct {

@@ -196,3 +196,10 @@ func (w *waiter) writtenSinceHead(ctx context.Context) (writes []write, whole bo
 	}
 	return writes, whole, err
 }
+
+// completeOlder sets the fields that releases up to 9b45f8d3 leave out, from the texts that those send.
+func (n *Node) completeOlder() {
+	has := func(problem string) bool { return slices.Contains(n.Problems, problem) }
+	n.Unconfirmed = n.Unconfirmed || has("FoldUnconfirmed")
+	n.LostLog = n.LostLog || has("FoldStopped: log replaced") || has("FoldStopped: log rewound")
+}

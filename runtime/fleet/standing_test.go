@@ -19,6 +19,7 @@ func TestTheAccountOfAnEarlierRelease(t *testing.T) {
 		"unconfirmed rows": {&coverage{Log: 1, Settled: 9}, []string{"FoldUnconfirmed"}, true},
 	} {
 		a := answer{Node: Node{Applied: 9, Problems: c.problems}, Coverage: c.coverage}
+		a.Node.completeOlder()
 		var got shares.Node
 		addAccount(&got, &a)
 

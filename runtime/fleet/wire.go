@@ -306,6 +306,7 @@ func (in inbox) next(ctx context.Context, deadline time.Time) (*answer, error) {
 		}
 		var a answer
 		if json.Unmarshal(msg.Data, &a) == nil && isToken(a.Instance) {
+			a.Node.completeOlder()
 			return &a, nil
 		}
 	}

@@ -18,7 +18,7 @@ func TestAFileThatDoesNotCompileHidesOnlyItsOwnMessagesFromAnAny(t *testing.T) {
 				option (fold.v1.table) = {bucket: "test", key: "plugin.{id}"};
 				string id = 1; google.protobuf.Any config = 2;
 			}`,
-		"api.proto": `import "google/api/annotations.proto"; message Request {}`,
+		"api.proto": `import "vendor/api/annotations.proto"; message Request {}`,
 		"limit.proto": `import "unit.proto"; import "google/protobuf/duration.proto";
 			message Limit { Unit unit = 1; google.protobuf.Duration per = 2; }`,
 		"twin.proto": `message Plugin {} message Twin {}`,
@@ -34,7 +34,7 @@ func TestAFileThatDoesNotCompileHidesOnlyItsOwnMessagesFromAnAny(t *testing.T) {
 	}{
 		{`Limit", unit: {name: s}, per: 1s`, cli.ExitOK, "1 row, no mistakes"},
 		{`Unit", name: s`, cli.ExitOK, "1 row, no mistakes"},
-		{`Request"`, cli.ExitFailed, `api.proto:1:47: import "google/api/annotations.proto" was not found`},
+		{`Request"`, cli.ExitFailed, `api.proto:1:47: import "vendor/api/annotations.proto" was not found`},
 		{`Twin"`, cli.ExitFailed, "twin.proto"},
 		{`Absent"`, cli.ExitFailed, "with a message of the schema"},
 	} {

@@ -226,7 +226,7 @@ func (r *run) noteNodes(ctx context.Context) error {
 		if n.Further {
 			further = append(further, n.Name)
 		}
-		if slices.Contains(n.Problems, "FoldUnconfirmed") {
+		if n.Unconfirmed {
 			unconfirmed = append(unconfirmed, n.Name)
 		}
 	}

@@ -36,6 +36,9 @@ type incident struct {
 	regions []*region
 	members []*member
 
+	// isCommon is true if the nodes have default options, and call Mutate and Create throughout.
+	isCommon bool
+
 	backup *streamBackup
 	// isBackupEmpty is true if the max age has evicted all messages of the restored backup. Nothing then shows that the
 	// bucket was not re-created.
@@ -68,6 +71,8 @@ type member struct {
 	nc     *nats.Conn
 	dialer *natstest.Dialer
 	isCut  bool
+	// stopProbe is nil unless the node is probed.
+	stopProbe func()
 }
 
 func (m *member) covers(key string) bool { return strings.HasPrefix(key, m.scope) }
@@ -145,7 +150,7 @@ func (in *incident) start(members ...*member) {
 		if m.scope != "" {
 			opts = append(opts, fold.Scope(m.scope))
 		}
-		if in.evicts() {
+		if in.evicts() && !in.isCommon {
 			opts = append(opts, fold.Artifacts())
 		}
 
@@ -162,6 +167,9 @@ func (in *incident) start(members ...*member) {
 				m.nc.Close()
 				return
 			}
+			if in.isCommon {
+				m.stopProbe = in.probe(m, m.db)
+			}
 			in.Cleanup(func() { in.stop(m) }) // before the node's log is printed
 		})
 	}
@@ -177,6 +185,9 @@ func ignoreError(*nats.Conn, *nats.Subscription, error) {}
 // stop shuts a node down. One that is cut off can't leave the roster, so the fleet sees that as a crash.
 func (in *incident) stop(m *member) {
 	if db := m.db; db != nil {
+		if m.stopProbe != nil {
+			m.stopProbe()
+		}
 		m.db = nil
 		defer m.nc.Close()
 		testkit.Must(in, db.Close())

@@ -55,6 +55,7 @@ func (p plot) widest() string {
 func (p plot) begin(t *testing.T) *incident {
 	t.Logf("the plot is %+v", p)
 	in := newLimitedIncident(t, p.kind, p.limit)
+	in.isCommon = p.isCommon
 	in.add("hub-1", in.hub, p.widest())
 	in.add("hub-2", in.hub, p.widest())
 	if p.hasSite {
@@ -71,6 +72,9 @@ func (p plot) begin(t *testing.T) *incident {
 		in.start(in.members...)
 	}
 	for _, tenant := range tenants[:2] {
+		if p.isCommon {
+			in.write(tenant, fixedDomain)
+		}
 		for i := range domains {
 			in.write(tenant, fmt.Sprint("d", i))
 		}

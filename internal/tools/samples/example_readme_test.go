@@ -23,7 +23,7 @@ func Example_readme() {
 	}
 	defer nc.Close()
 
-	db, err := fold.Open(ctx, nc, dir, routesv1fold.Edge, fold.CreateBucket(fold.BucketConfig{}))
+	db, err := fold.Open(ctx, nc, dir, routesv1fold.Edge, fold.CreateBucket(fold.BucketConfig{}), fold.Join("", nil))
 	if err != nil {
 		log.Fatal(err)
 	}

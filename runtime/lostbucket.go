@@ -1,0 +1,98 @@
+package fold
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/capability"
+	"github.com/typedfold/fold/internal/sys/shell"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// This file refuses a write that goes by what the bucket has, if that has lost the fold's rows. The bucket may lack the
+// row or have an older one, and a recovery would keep the result.
+//
+// A fold takes a moment to notice a loss. Until then, the bucket is asked only if there is a sign of one.
+
+// checkRead checks a read of Mutate that has found the version last. own is the result of ownRow from before the read.
+func (w *writer) checkRead(ctx context.Context, own store.Record, last kv.Version) error {
+	return w.checkNotLost(ctx, func(f *Fold) bool {
+		if last.Seq() >= own.Version.Seq() {
+			return false
+		}
+		mayBeEvicted := mayEvict(f) && evictionOf(f).OldEnough(time.Since(time.Unix(0, own.UnixNano)))
+		return !last.IsUnknown() || !mayBeEvicted
+	})
+}
+
+// checkCreate checks a create. One of a row that the fold lacks needs no request, since many wait during an outage.
+func (w *writer) checkCreate(ctx context.Context, key string) error {
+	return w.checkNotLost(ctx, func(f *Fold) bool { return isWatchDown(f) && !w.ownRow(key).Version.IsUnknown() })
+}
+
+// checkListing checks the reads of a plan.
+func (w *writer) checkListing(ctx context.Context) error { return w.checkNotLost(ctx, isWatchDown) }
+
+func isWatchDown(f *Fold) bool { return f.follower.Status().WatchErr != nil }
+
+// ownRow returns the fold's record of a key without its value, or the zero value if it has none or can't tell.
+func (w *writer) ownRow(key string) (row store.Record) {
+	if v := w.views[w.desc]; v != nil && w.fold() != nil {
+		row, _ = v.t.header(key)
+	}
+	return row
+}
+
+func (w *writer) checkNotLost(ctx context.Context, isSuspect func(*Fold) bool) error {
+	// No recovery writes back the rows of a session, or a store in memory, which waits for just such writes.
+	f := w.fold()
+	if f == nil || w.session() != nil || capability.Of(f.store).InMemory {
+		return nil
+	}
+
+	s, logs := f.follower.Status(), f.logs()
+	if s.Err != nil && logs.Bucket != logs.Updates {
+		return f.lostBucketError(logs.Rewound)
+	}
+	if s.Cursor.IsNone() || !isSuspect(f) {
+		return nil
+	}
+
+	created := f.follower.LogCreated()
+	switch info, err := f.follower.Log().Info(ctx); {
+	case err != nil: // a write that waited for the bucket could reach a new one
+		return bucket.NotWritten(err)
+	case info.Created.UnixNano() != created:
+		return f.lostBucketError(false)
+	case info.Last < s.Cursor.Revision():
+		return f.lostBucketError(true)
+	}
+	return nil
+}
+
+func (f *Fold) lostBucketError(isRewound bool) error {
+	e := &lostBucketError{bucket: f.bucket, dir: f.store.Info().Path, cause: kv.ErrLogReplaced}
+	if isRewound {
+		e.cause = kv.ErrLogRewound
+	}
+	return bucket.NotWritten(e)
+}
+
+type lostBucketError struct {
+	bucket, dir string
+	cause       error
+}
+
+func (e *lostBucketError) Error() string {
+	return fmt.Sprintf("bucket %q: %v: it lacks writes that this node has, and must be recovered", e.bucket, e.cause)
+}
+
+func (e *lostBucketError) Unwrap() error { return e.cause }
+
+// Hint returns advice for the operator.
+func (e *lostBucketError) Hint() string {
+	return "run `fold recover " + shell.Path(e.dir) + "`, and then write again; Put and Delete work meanwhile"
+}

@@ -53,6 +53,10 @@ func (w *writer) checkNotLost(ctx context.Context, isSuspect func(*Fold) bool) e
 		return nil
 	}
 
+	if f.ownCallOf(ctx) != nil { // a hook that fails would keep the fold from switching to the new bucket
+		return nil
+	}
+
 	s, logs := f.follower.Status(), f.logs()
 	if s.Err != nil && logs.Bucket != logs.Updates {
 		return f.lostBucketError(logs.Rewound)
@@ -67,8 +71,9 @@ func (w *writer) checkNotLost(ctx context.Context, isSuspect func(*Fold) bool) e
 		return bucket.NotWritten(err)
 	case info.Created.UnixNano() != created:
 		return f.lostBucketError(false)
-	case info.Last < s.Cursor.Revision():
-		return f.lostBucketError(true)
+	case info.Last < s.Cursor.Revision() && !info.Mirror: // only the fold can confirm that the answer is current
+		return bucket.NotWritten(fmt.Errorf("bucket %q seems to end at revision %d, and this node is at %d",
+			f.bucket, info.Last, s.Cursor.Revision()))
 	}
 	return nil
 }

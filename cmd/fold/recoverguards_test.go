@@ -103,8 +103,9 @@ func TestRecoverWritesNoPermitThatItsNodeWouldIgnore(t *testing.T) {
 	n := f.add("n", "")
 	f.recreate()
 
-	// The former server's clock was an hour ahead.
-	used := fmt.Sprintf(`{"server_time":"%d"}`, time.Now().Add(time.Hour).UnixNano())
+	// The server's clock has been set back by an hour.
+	log := testkit.Value(f.bucket.Info(t.Context())).Created.UnixNano()
+	used := fmt.Sprintf(`{"to_log":"%d","server_time":"%d"}`, log, time.Now().Add(time.Hour).UnixNano())
 	testkit.Must(t, os.WriteFile(filepath.Join(n.dir, layout.UsedPermitFile), []byte(used), 0o600))
 	if r := f.recover(n.dir, recovery.Refused); r.Obstacles[0].Reason != "indistinct" || r.Permitted {
 		t.Errorf("got %+v, want the reason indistinct and no permit", r)

@@ -50,7 +50,7 @@ func (f *Follower) boundedToRecord() string {
 // voidsBoundedTo reports whether a reading contradicts the record, which must then be committed.
 func (f *Follower) voidsBoundedTo(log kv.LogInfo) bool {
 	was := *f.boundedTo.Load()
-	return was.Log != 0 && nextBoundedTo(was, log) != was
+	return f.cfg.EndsWithTTL != nil && was.Log != 0 && nextBoundedTo(was, log) != was
 }
 
 // hasEnded implements repair.Tables.HasEnded.

@@ -218,7 +218,15 @@ var mistakes = []mistake{
 			return s.Apply(ctx, b, c)
 		})
 	}},
-	{name: "the pending audit is not committed", story: "a delete marker vanished while it was away, audited", says: diverged, plant: dropping(store.MetaKey(store.MetaPendingAudit)...)},
+	{
+		name: "the pending audit is not committed", story: "a delete marker vanished while it was away, audited",
+		says: diverged, plant: func() plant {
+			p := dropping(store.MetaKey(store.MetaPendingAudit)...)()
+			// A routine audit comes at a random time, and would hide the mistake.
+			p.options = func(o *runtime.RepairOptions) { o.AuditEvery = 1000 * time.Hour }
+			return p
+		},
+	},
 	{name: "a row out of scope is deleted", story: "a resume of two prefixes", says: diverged, plant: func() plant {
 		return onApply(func(s store.Store, ctx context.Context, b *store.Batch, c kv.Cursor) error {
 			b = without(b, func(store.Op) bool { return false })

@@ -24,7 +24,7 @@ func (w *writer) checkRead(ctx context.Context, own store.Record, last kv.Versio
 			return false
 		}
 		mayBeEvicted := mayEvict(f) && evictionOf(f).OldEnough(time.Since(time.Unix(0, own.UnixNano)))
-		return !last.IsUnknown() || !mayBeEvicted
+		return !last.IsUnknown() || !mayBeEvicted || isWatchDown(f)
 	})
 }
 

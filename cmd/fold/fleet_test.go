@@ -223,7 +223,7 @@ func fleetUsers(t *testing.T) (users []roleUser, entries string) {
 			t.Fatal(err)
 		}
 		for j, subject := range slices.Concat([]string{""}, allow.Publish, allow.Subscribe) {
-			bestEffort := strings.Contains(subject, "CONSUMER.")
+			bestEffort := strings.Contains(subject, "CONSUMER.") || isForKeptRows(subject)
 			tested := u.role == "reader,node" && !strings.Contains(subject, "-fleet") && !strings.HasPrefix(subject, "_FOLD") || // with the reader
 				u.role == "operator" && !strings.Contains(subject, "PURGE") || subject == "_INBOX.>" // with the observer
 			if subject != "" && (bestEffort || tested || u.domain != "") {

@@ -140,6 +140,7 @@ func TestGuideMovesEvictedRows(t *testing.T) {
 
 	w.node(t, w.dir+"/store")
 	w.evictFirstRow()
+	w.setMaxAge(t, time.Hour)
 	w.shell(commands[recipeCopy], cli.ExitOK, "1 to add", "evicted")
 
 	w.shell(putBack, cli.ExitOK, "Wrote 1 ")

@@ -82,12 +82,21 @@ func roleUsers(t *testing.T, v natstest.Version) (users []roleUser, entries stri
 			if slices.ContainsFunc(natsperm.SetupRights("BUCKET"), func(r natsperm.Right) bool { return r.Subject == subject }) {
 				continue // see TestServersSetUpAsOwner and TestServersHealWithExactRights
 			}
+			if isForKeptRows(subject) {
+				continue
+			}
 			u.name = fmt.Sprint(u.role, u.domain, i)
 			u.without = strings.Replace(subject, "BUCKET", u.name, 1)
 			users, entries = append(users, u), entries+u.entry(t, natsperm.User.Permissions)
 		}
 	}
 	return users, entries
+}
+
+// isForKeptRows reports whether a subject only serves to pass evicted rows on. A node works without those.
+func isForKeptRows(subject string) bool {
+	isPart := func(part string) bool { return strings.Contains(subject, part) }
+	return slices.ContainsFunc([]string{"-artifacts", "-turns", ".export", ".hold"}, isPart)
 }
 
 func (u roleUser) on(bucket string) natsperm.User {

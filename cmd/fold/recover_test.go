@@ -260,7 +260,7 @@ func TestRecoverDoesNotTrustANodeThatWasCutOff(t *testing.T) {
 	f.wantRefusal(cutOff.dir, nil, "not_following")
 
 	out := f.expect(t, cli.ExitOK, "recover", cutOff.dir, "--yes", "--force")
-	holdsAll(t, out, "because of --force, although no running node was following")
+	holdsAll(t, out, "because of --force, although this node was out of touch with NATS")
 }
 
 func TestRecoverNeedsNoFlagAfterNATSHasLostItsDisk(t *testing.T) {
@@ -334,10 +334,7 @@ func TestRecoverOnABucketThatHasEvicted(t *testing.T) {
 	f.config.MaxAge = time.Hour
 	f.recreate()
 
-	if r := f.recover(younger.dir, recovery.Elsewhere, "--force"); r.Written > 0 {
-		t.Fatalf("the node without the evicted rows has written %d changes, want none", r.Written)
-	}
-	f.recover(otherDir, recovery.Recovered)
+	f.recover(younger.dir, recovery.Recovered) // a peer has handed it the evicted rows
 	f.wantRows(keeper, younger)
 }
 

@@ -16,7 +16,7 @@ func TestAStreamWhoseServerIsDownIsListedAsUnavailable(t *testing.T) {
 	testkit.Long(t)
 	t.Parallel()
 	c := natstest.NewProcesses(t, natstest.Newest, 3, "")
-	nodes(t, c.URL(), 1)[0].ok(t, "", "create", "nova://demo/down")
+	nodes(t, c.URL(), 1)[0].ok(t, "", "create", "nova://demo/down", "--replicas", "1")
 	host := testkit.Value(c.Leader("NOVA=demo=down"))
 	survivor := c[(slices.Index(c, host)+1)%3]
 	w := nodes(t, survivor.URL(), 1)[0]

@@ -14,7 +14,7 @@ var errNoServer = errors.New("--server is required; serve prints the address of 
 
 // replicasFlag adds --replicas to a command that creates the bucket if it is missing.
 func replicasFlag(fs *flag.FlagSet, bucket *fold.BucketConfig) {
-	fs.IntVar(&bucket.Replicas, "replicas", 0, "`number` of replicas of a new bucket (default 3 on a cluster, or else 1)")
+	fs.IntVar(&bucket.Replicas, "replicas", 0, "`number` of replicas of a new bucket (default 3 on a cluster)")
 }
 
 // weightFlag adds --weight.

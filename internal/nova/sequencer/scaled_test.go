@@ -57,7 +57,7 @@ func TestReplicasGivenLater(t *testing.T) {
 		})
 	}
 	nc, js := join(t, c)
-	log, err := jslog.NewClient(nc, js, time.Minute).Create(ctx, addr, jslog.Config{})
+	log, err := jslog.NewClient(nc, js, time.Minute).Create(ctx, addr, jslog.Config{Replicas: 1})
 	if err != nil {
 		t.Fatal(err)
 	}

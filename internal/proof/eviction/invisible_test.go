@@ -154,6 +154,13 @@ func (w *world[K, V]) putAll() {
 		w.put(w.nodes[0], k)
 	}
 	w.recordRows()
+
+	for _, k := range w.keys {
+		for try := 0; len(w.revisions[k.String()]) == 0 && try < 100; try++ { // it was refused as a duplicate
+			w.put(w.nodes[0], k)
+			w.recordRows()
+		}
+	}
 }
 
 // recent returns the last results, without the lists of rows.

@@ -55,7 +55,7 @@ func TestSyncMarkers(t *testing.T) {
 		return f
 	}
 	admin := connect("admin")
-	testkit.Value(natskv.Open(ctx, admin, "one", natskv.BucketConfig{}))
+	testkit.Value(natskv.Open(ctx, admin, "one", natskv.BucketConfig{Replicas: 1}))
 	bucket := testkit.Value(natskv.Open(ctx, admin, "three", natskv.BucketConfig{Replicas: 3}))
 
 	if err := follow("reader", "one").Sync(ctx); err != nil {

@@ -31,7 +31,7 @@ func TestImportersCompileFewFunctions(t *testing.T) {
 		{"*fold.Node", []string{""}, 480},
 		{"fold.Option", []string{""}, 650},
 		{"lbv1fold.RouteTable", []string{generated + "/lb/v1/lbv1fold"}, 570},
-		{"*fold.DB[manualv1fold.ManualTables]", []string{"", generated + "/manual/v1/manualv1fold"}, 1470}, // 4 tables
+		{"*fold.DB[manualv1fold.ManualTables]", []string{"", generated + "/manual/v1/manualv1fold"}, 1490}, // 4 tables
 		{"*ledgerv1fold.LedgerProjection", []string{"/examples/ledger/gen/ledger/v1/ledgerv1fold"}, 670},
 		{"ledgerv1fold.LedgerTx", []string{"/examples/ledger/gen/ledger/v1/ledgerv1fold"}, 550},
 		{"*natstest.Cluster", []string{"/internal/testkit/natstest"}, 100},

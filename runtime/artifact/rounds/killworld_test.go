@@ -242,6 +242,7 @@ func (k *killing) wantClean() {
 	t.Helper()
 	own := []string{
 		storeFolder, storeFolder + ".lock", storeFolder + ".consumer", storeFolder + ".watermark", scratchFolder,
+		storeFolder + ".adopt-log.used.json",
 	}
 	for _, folder := range []string{k.home, filepath.Join(k.home, scratchFolder)} {
 		left, err := os.ReadDir(folder)

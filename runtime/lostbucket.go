@@ -15,26 +15,56 @@ import (
 // This file refuses a write that goes by what the bucket has, if that has lost the fold's rows. The bucket may lack the
 // row or have an older one, and a recovery would keep the result.
 //
-// A fold takes a moment to notice a loss. Until then, the bucket is asked only if there is a sign of one.
+// A fold takes a moment to notice a loss. Until then, the bucket is asked only if there is a sign of one. For a create,
+// keptwrite.go finds that sign before the row can be stored.
 
-// checkRead checks a read of Mutate that has found the version last. own is the result of ownRow from before the read.
-func (w *writer) checkRead(ctx context.Context, own store.Record, last kv.Version) error {
+// checkRead checks a read of a key that has found the version last. own is the result of ownRow from before the read.
+func (w *writer) checkRead(ctx context.Context, key string, own store.Record, last kv.Version) error {
 	return w.checkNotLost(ctx, func(f *Fold) bool {
 		if last.Seq() >= own.Version.Seq() {
 			return false
 		}
-		mayBeEvicted := mayEvict(f) && evictionOf(f).OldEnough(time.Since(time.Unix(0, own.UnixNano)))
-		return !last.IsUnknown() || !mayBeEvicted || isWatchDown(f)
+		return !last.IsUnknown() || !w.mayHaveExpired(key, own) || isWatchDown(f)
 	})
 }
+
+// mayHaveExpired reports whether a healthy bucket may have removed a row of the fold, without a message.
+func (w *writer) mayHaveExpired(key string, own store.Record) bool {
+	policy := evictionOf(w.fold())
+	if !policy.EvictsOrDid() {
+		return false
+	}
+	if policy.HasKeptRows() && policy.OldEnough(time.Since(time.Unix(0, own.UnixNano))) {
+		return true
+	}
+	ttl, err := store.TTLOf(w.views[w.desc].t.store, key, own.Version.Seq())
+	return ttl > 0 || err != nil
+}
+
+// lastingRow returns the fold's row if a healthy bucket has a message for its key, and otherwise the zero value.
+func (w *writer) lastingRow(ctx context.Context, key string) store.Record {
+	own := w.ownRow(key)
+	if own.Version.IsUnknown() || !w.refusesWhenLost(ctx) || w.mayHaveExpired(key, own) {
+		return store.Record{}
+	}
+	return own
+}
+
+// checkKeptRows checks a write that depends on a kept row, after viewKept has found that only the bucket counts.
+func (w *writer) checkKeptRows(ctx context.Context) error { return w.checkNotLost(ctx, hasKeptRows) }
 
 // checkCreate checks a create. One of a row that the fold lacks needs no request, since many wait during an outage.
 func (w *writer) checkCreate(ctx context.Context, key string) error {
 	return w.checkNotLost(ctx, func(f *Fold) bool { return isWatchDown(f) && !w.ownRow(key).Version.IsUnknown() })
 }
 
-// checkListing checks the reads of a plan.
-func (w *writer) checkListing(ctx context.Context) error { return w.checkNotLost(ctx, isWatchDown) }
+// checkPlanned checks the reads of a plan, which has found the bucket or its origin in the state log.
+func (w *writer) checkPlanned(ctx context.Context, log kv.LogInfo) error {
+	return w.checkNotLost(ctx, func(f *Fold) bool {
+		isOtherLog := log.Created.UnixNano() != f.follower.LogCreated() && !f.follower.IsMirror()
+		return isOtherLog || isWatchDown(f)
+	})
+}
 
 func isWatchDown(f *Fold) bool { return f.follower.Status().WatchErr != nil }
 
@@ -46,17 +76,22 @@ func (w *writer) ownRow(key string) (row store.Record) {
 	return row
 }
 
-func (w *writer) checkNotLost(ctx context.Context, isSuspect func(*Fold) bool) error {
+// refusesWhenLost reports whether the rule of this file applies to a call.
+func (w *writer) refusesWhenLost(ctx context.Context) bool {
 	// No recovery writes back the rows of a session, or a store in memory, which waits for just such writes.
 	f := w.fold()
 	if f == nil || w.session() != nil || capability.Of(f.store).InMemory {
+		return false
+	}
+	return f.ownCallOf(ctx) == nil // a hook that fails would keep the fold from switching to the new bucket
+}
+
+func (w *writer) checkNotLost(ctx context.Context, isSuspect func(*Fold) bool) error {
+	if !w.refusesWhenLost(ctx) {
 		return nil
 	}
 
-	if f.ownCallOf(ctx) != nil { // a hook that fails would keep the fold from switching to the new bucket
-		return nil
-	}
-
+	f := w.fold()
 	s, logs := f.follower.Status(), f.logs()
 	if s.Err != nil && logs.Bucket != logs.Updates {
 		return f.lostBucketError(logs.Rewound)

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/fold/bulk"
 	"github.com/typedfold/fold/internal/fold/plan"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
@@ -105,7 +106,7 @@ func (w *applyWorld) expectNoWrite(command string, code int, parts ...string) st
 
 func (w *applyWorld) values() map[string]string {
 	values := map[string]string{}
-	testkit.Must(w.t, plan.List(testkit.Context(w.t), w.bucket, kv.Scope{}, func(key string, s plan.Stored) {
+	testkit.Must(w.t, plan.List(testkit.Context(w.t), w.bucket, bulk.Listing{}, func(key string, s plan.Stored) {
 		if s.Exists() && !kv.Reserved(key) {
 			values[key] = string(s.Bytes)
 		}

@@ -1,6 +1,7 @@
 package fleet
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -36,8 +37,30 @@ type listing struct {
 	byConsumer bool
 }
 
+// prefetch reads the roster in the background, unless it has done so before. The next read reports any failure.
+func (r *roster) prefetch(ctx context.Context) {
+	done := make(chan struct{})
+	if !r.prefetched.CompareAndSwap(nil, &done) {
+		return
+	}
+	go func() {
+		defer close(done)
+		_, _, _ = r.refresh(ctx)
+	}()
+}
+
 // read returns the roster's entries.
-func (r *roster) read(ctx context.Context) (entries []entry, info kv.LogInfo, err error) {
+func (r *roster) read(ctx context.Context) ([]entry, kv.LogInfo, error) {
+	if done := r.prefetched.Load(); done != nil {
+		select {
+		case <-*done:
+		case <-ctx.Done():
+		}
+	}
+	return r.refresh(ctx)
+}
+
+func (r *roster) refresh(ctx context.Context) (entries []entry, info kv.LogInfo, err error) {
 	if info, err = r.Info(ctx); err != nil {
 		return nil, info, r.explain(err)
 	}
@@ -72,18 +95,9 @@ func (r *roster) checkSame(ctx context.Context, created time.Time) error {
 func (r *roster) list(ctx context.Context, old *listing, info kv.LogInfo) (*listing, error) {
 	l := &listing{info: info, messages: map[string]kv.Entry{}, began: time.Now(), reconnects: r.js.Conn().Stats().Reconnects}
 	if old == nil || !old.info.Created.Equal(info.Created) || old.info.Last > info.Last || old.reconnects != l.reconnects {
-		found, err := r.set.Find(ctx, side.Roster)
-		if err != nil {
+		if err := r.begin(ctx, l); err != nil {
 			return nil, err
 		}
-		if err := r.set.CheckComplete(ctx, info.Created); err != nil {
-			return nil, err
-		}
-		if l.info, err = r.Info(ctx); err != nil { // a move may have finished since info was read
-			return nil, err
-		}
-		r.maxBytes.Store(found.Info.Config.MaxBytes)
-		l.byConsumer = !r.readsMessages(ctx)
 		return l, r.fill(ctx, l)
 	}
 	l.byConsumer = old.byConsumer
@@ -100,6 +114,24 @@ func (r *roster) list(ctx context.Context, old *listing, info kv.LogInfo) (*list
 		}
 	}
 	return l, r.fill(ctx, l)
+}
+
+// begin checks that the roster is ours and complete, and prepares its first listing.
+func (r *roster) begin(ctx context.Context, l *listing) error {
+	var complete errgroup.Group
+	created := l.info.Created
+	complete.Go(func() (err error) {
+		if err = r.set.CheckComplete(ctx, created); err == nil {
+			l.info, err = r.Info(ctx) // a move may have finished since the first one
+		}
+		return err
+	})
+	found, err := r.set.Find(ctx, side.Roster)
+	if err == nil {
+		r.maxBytes.Store(found.Info.Config.MaxBytes)
+		l.byConsumer = !r.readsMessages(ctx)
+	}
+	return cmp.Or(err, complete.Wait())
 }
 
 // readsMessages reports whether the server answers this user's request for a message.

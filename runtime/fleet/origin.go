@@ -9,6 +9,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/nats/side"
@@ -27,6 +28,8 @@ type origin struct {
 	// domain is the JetStream domain as the bucket's server names it, whichever way the client reaches that.
 	domain    string
 	consumers int
+	// opened is the bucket's state when lookUp found it.
+	opened kv.LogInfo
 	// absent is true if only the roster was found.
 	absent bool
 	// tries is how often an unanswered read is sent.
@@ -91,13 +94,20 @@ func (o *origin) lookUpQuickly(ctx context.Context) (*jetstream.StreamSource, er
 
 // lookUp fills in o, and returns what the bucket mirrors, or nil.
 func (o *origin) lookUp(ctx context.Context) (_ *jetstream.StreamSource, err error) {
-	var unbound error
-	o.data, unbound = natskv.Bind(ctx, o.js, o.bucket, natskv.BucketConfig{})
+	if o.data, err = natskv.LazyBind(o.js, o.bucket, natskv.BucketConfig{}); err != nil {
+		return nil, err
+	}
+	var bind errgroup.Group
+	bind.Go(func() (err error) {
+		o.opened, err = o.data.Info(ctx)
+		return err
+	})
+	var info domainInfo
+	err = o.api().Request(ctx, "STREAM.INFO.KV_"+o.bucket, nil, &info)
+	unbound := bind.Wait()
 	if unbound != nil && !errors.Is(unbound, kv.ErrBucketNotFound) {
 		return nil, unbound
 	}
-	var info domainInfo
-	err = o.api().Request(ctx, "STREAM.INFO.KV_"+o.bucket, nil, &info)
 	if unbound != nil && errors.Is(err, jetstream.ErrStreamNotFound) {
 		if err = o.api().Request(ctx, "STREAM.INFO."+side.Roster.Stream(o.bucket), nil, &info); err != nil {
 			return nil, unbound
@@ -107,8 +117,8 @@ func (o *origin) lookUp(ctx context.Context) (_ *jetstream.StreamSource, err err
 	if err != nil {
 		return nil, fmt.Errorf("bucket %q: %w", o.bucket, err)
 	}
-	if unbound != nil {
-		o.data, err = natskv.LazyBind(o.js, o.bucket, natskv.BucketConfig{})
+	if unbound != nil && !o.absent { // it was created between the two requests
+		o.opened, err = o.data.Info(ctx)
 	}
 	o.domain, o.consumers = info.Domain, info.State.Consumers
 	return info.Config.Mirror, err

@@ -64,6 +64,8 @@ type roster struct {
 	set      *side.Set
 	listed   atomic.Pointer[listing]
 	maxBytes atomic.Int64 // as of the first listing
+	// prefetched is nil before a call of prefetch, and is closed once that has ended.
+	prefetched atomic.Pointer[chan struct{}]
 	// mayNotWrite is true once a marker was denied. The server logs each denial.
 	mayNotWrite atomic.Bool
 }

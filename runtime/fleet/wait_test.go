@@ -3,7 +3,9 @@ package fleet
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -339,5 +341,48 @@ func TestWaitRows(t *testing.T) {
 		case c.lack != "" && (!errors.Is(err, ErrNotServed) || r.OutOfScope[0].Key != c.lack):
 			t.Errorf("%s: %v, about key %q; want ErrNotServed, about %q", c.name, err, r.OutOfScope[0].Key, c.lack)
 		}
+	}
+}
+
+func TestWaitSinceListsManyWrites(t *testing.T) {
+	for _, writes := range []int{200, 1000} {
+		natstest.Virtual(t, func(t *testing.T) {
+			w := newWorld(t, natskv.BucketConfig{History: 2})
+			w.node("a", nodeConfig{})
+			mark := testkit.Value(w.Mark(w.ctx))
+			for i := range writes {
+				w.put(fmt.Sprint("d", i), "1")
+			}
+			wait := func() (*waiter, kv.LogInfo) {
+				waiter := w.newWaiter(nil)
+				waiter.from = testkit.Value(mark.position())
+				return waiter, testkit.Value(waiter.readHead(w.ctx))
+			}
+
+			// One key is written again between the two listings, as on a busy bucket.
+			listing, end := wait()
+			before := w.js.Conn().Stats().OutMsgs
+			testkit.Must(t, listing.readSince(w.ctx, end))
+			superseded := listing.writes[7].Revision
+			w.put("d7", "2")
+			err := listing.run(w.ctx)
+			sent, r := w.js.Conn().Stats().OutMsgs-before, listing.report
+			if !errors.Is(err, ErrSuperseded) || !slices.Equal(r.Superseded, []uint64{superseded}) {
+				t.Errorf("got %v for the revisions %v, want ErrSuperseded for %d", err, r.Superseded, superseded)
+			}
+			if len(r.Keys) != writes-1 || sent > 100 {
+				t.Errorf("got %d keys with %d requests, want %d with at most 100", len(r.Keys), sent, writes-1)
+			}
+
+			// Single reads give the same result.
+			stream := testkit.Value(w.js.Stream(w.ctx, "KV_test")).CachedInfo().Config
+			stream.MaxConsumers = 1
+			testkit.Value(w.js.UpdateStream(w.ctx, stream))
+			reading, end := wait()
+			testkit.Must(t, reading.readSince(w.ctx, end))
+			if got := len(reading.report.Keys); !reading.cannotList || got != writes {
+				t.Errorf("without a spare consumer: got %d keys, want %d by single reads", got, writes)
+			}
+		})
 	}
 }

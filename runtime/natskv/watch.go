@@ -48,7 +48,7 @@ func (b *Bucket) VersionsAfter(ctx context.Context, revision uint64) iter.Seq2[k
 func (b *Bucket) VersionsIn(ctx context.Context, scope kv.Scope, revision uint64) iter.Seq2[kv.KeyVersion, error] {
 	return func(yield func(kv.KeyVersion, error) bool) {
 		req := kv.OpenRequest{Scope: scope, After: kv.CursorAt(revision), OnGap: kv.GapIgnored}
-		err := b.watches.ListFrom(ctx, req, kvwatch.Keys,
+		err := b.watches.ListFrom(ctx, req, "", kvwatch.Keys,
 			func(u *kv.Update) bool { return yield(keyVersionOf(u), nil) })
 		if err != nil {
 			yield(kv.KeyVersion{}, fmt.Errorf("list the versions after revision %d: %w", revision, err))

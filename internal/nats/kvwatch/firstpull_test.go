@@ -40,7 +40,7 @@ func openUnreachable(t *testing.T, history uint8, rows int, while time.Duration)
 		testkit.Value(b.PutString(ctx, fmt.Sprint("k", i), "v"))
 	}
 
-	w := testkit.Value(sourceOn(js).open(ctx, kv.OpenRequest{Scope: kv.AllKeys()}, openWatch))
+	w := testkit.Value(sourceOn(js).open(ctx, kv.OpenRequest{Scope: kv.AllKeys()}, "", openWatch))
 	t.Cleanup(func() { w.abandon(ctx) })
 	return w
 }

@@ -22,13 +22,16 @@ const (
 // overwritten meanwhile moves behind that head, and the pending count may not show it yet, so list then reads the head
 // once more and continues up to it.
 func (src *Source) List(ctx context.Context, scope kv.Scope, kind Kind, visit func(*kv.Update) bool) error {
-	return src.ListFrom(ctx, kv.OpenRequest{Scope: scope}, kind, visit)
+	return src.ListFrom(ctx, kv.OpenRequest{Scope: scope}, "", kind, visit)
 }
 
-// ListFrom is List for a request, which may have a cursor.
+// ListFrom is List for a request, which may have a cursor. A filter that is not empty replaces those of the request's
+// scope. It must be at least as narrow.
 //
 // It starts again if it loses its consumer before it has visited anything.
-func (src *Source) ListFrom(ctx context.Context, req kv.OpenRequest, kind Kind, visit func(*kv.Update) bool) error {
+func (src *Source) ListFrom(
+	ctx context.Context, req kv.OpenRequest, filter string, kind Kind, visit func(*kv.Update) bool,
+) error {
 	visited := false
 	noteVisit := func(u *kv.Update) bool {
 		visited = true
@@ -36,7 +39,7 @@ func (src *Source) ListFrom(ctx context.Context, req kv.OpenRequest, kind Kind, 
 	}
 
 	for try := 1; ; try++ {
-		err := src.listOnce(ctx, req, kind, noteVisit)
+		err := src.listOnce(ctx, req, filter, kind, noteVisit)
 		lost, ok := errors.AsType[*lostError](err)
 		if !ok || !lost.ofConsumer || visited || try == listTries {
 			return err
@@ -49,8 +52,10 @@ func (src *Source) ListFrom(ctx context.Context, req kv.OpenRequest, kind Kind, 
 }
 
 // listOnce lists with one consumer.
-func (src *Source) listOnce(ctx context.Context, req kv.OpenRequest, kind Kind, visit func(*kv.Update) bool) error {
-	w, err := src.open(ctx, req, kind)
+func (src *Source) listOnce(
+	ctx context.Context, req kv.OpenRequest, filter string, kind Kind, visit func(*kv.Update) bool,
+) error {
+	w, err := src.open(ctx, req, filter, kind)
 	if err != nil {
 		return err
 	}

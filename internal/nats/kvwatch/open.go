@@ -49,16 +49,16 @@ const (
 // openTries is how many changes of the stream leader it takes for an open to fail.
 const openTries = 3
 
-func (src *Source) open(ctx context.Context, req kv.OpenRequest, kind Kind) (*watch, error) {
+func (src *Source) open(ctx context.Context, req kv.OpenRequest, filter string, kind Kind) (*watch, error) {
 	for try := 1; ; try++ {
-		w, err := src.openOnce(ctx, req, kind)
+		w, err := src.openOnce(ctx, req, filter, kind)
 		if !errors.Is(err, errLeaderMoved) || try == openTries {
 			return w, err
 		}
 	}
 }
 
-func (src *Source) openOnce(ctx context.Context, req kv.OpenRequest, kind Kind) (_ *watch, err error) {
+func (src *Source) openOnce(ctx context.Context, req kv.OpenRequest, filter string, kind Kind) (_ *watch, err error) {
 	caller := ctx
 	ctx, cancel := src.stream.Deadline(caller)
 	defer cancel()
@@ -102,6 +102,9 @@ func (src *Source) openOnce(ctx context.Context, req kv.OpenRequest, kind Kind) 
 		natsperm.Local(src.stream.API.Conn).Store(kvstream.WatchedKeys(src.stream.Prefix), src.stream.LargeKeys)
 	}
 	config := w.consumerConfig(&before.Config, kind == Keys)
+	if filter != "" {
+		config.FilterSubject, config.FilterSubjects = src.stream.Prefix+filter, nil
+	}
 	state, err := src.createAvoidingStalled(ctx, before, config, place)
 	if jsclient.Code(err) == jsclient.CodeConsumerLimit && first && req.Abandoned != "" {
 		// That one may have held the last place.

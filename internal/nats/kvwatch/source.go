@@ -53,7 +53,7 @@ func New(b Bucket, stream *kvstream.Stream, cfg Config) *Source {
 
 // Open starts a watch, which the caller must close.
 func (src *Source) Open(ctx context.Context, req kv.OpenRequest) (kv.Watch, error) {
-	w, err := src.open(ctx, req, openWatch)
+	w, err := src.open(ctx, req, "", openWatch)
 	if err != nil {
 		return nil, err
 	}

@@ -27,7 +27,7 @@ func TestAWatchAvoidsTheFollowerOnWhichItStalled(t *testing.T) {
 			testkit.Value(src.stream.API.Conn.SubscribeSync("fake.CONSUMER.MSG.NEXT.>")) // and never answer
 
 			req := kv.OpenRequest{Scope: kv.AllKeys(), After: kv.CursorAt(5)}
-			first := testkit.Value(src.open(ctx, req, openWatch))
+			first := testkit.Value(src.open(ctx, req, "", openWatch))
 			_, err := next(t, first)
 			for err == nil && ctx.Err() == nil {
 				_, err = next(t, first)
@@ -37,7 +37,7 @@ func TestAWatchAvoidsTheFollowerOnWhichItStalled(t *testing.T) {
 			}
 			first.abandon(ctx)
 
-			second := testkit.Value(src.open(ctx, req, openWatch))
+			second := testkit.Value(src.open(ctx, req, "", openWatch))
 			defer second.abandon(ctx)
 
 			if second.server != c.want {

@@ -58,11 +58,12 @@ func (w *writer) checkCreate(ctx context.Context, key string) error {
 	return w.checkNotLost(ctx, func(f *Fold) bool { return isWatchDown(f) && !w.ownRow(key).Version.IsUnknown() })
 }
 
-// checkPlanned checks the reads of a plan, which has found the bucket or its origin in the state log.
-func (w *writer) checkPlanned(ctx context.Context, log kv.LogInfo) error {
+// checkPlanned checks the reads of a plan, which has found the bucket or its origin in the state log. cursor is the
+// fold's from before those reads.
+func (w *writer) checkPlanned(ctx context.Context, log kv.LogInfo, cursor uint64) error {
 	return w.checkNotLost(ctx, func(f *Fold) bool {
-		isOtherLog := log.Created.UnixNano() != f.follower.LogCreated() && !f.follower.IsMirror()
-		return isOtherLog || isWatchDown(f)
+		looksLost := log.Created.UnixNano() != f.follower.LogCreated() || log.Last < cursor
+		return (looksLost && !f.follower.IsMirror()) || isWatchDown(f)
 	})
 }
 

@@ -123,6 +123,7 @@ func TestANodeListsTheUniqueValuesOfARestoredBucket(t *testing.T) {
 		w.deafen()
 		w.log.Rewind(backup)
 		w.wantPlan("taken", fold.ErrDuplicate, true)
+		w.wantPlan("free", fold.ErrNotWritten, true)
 	})
 }
 

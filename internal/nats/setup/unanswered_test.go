@@ -31,10 +31,11 @@ func inTappedShop(t *testing.T, rewrite func([]byte) []byte, test func(shop)) {
 
 func TestCommandsSucceedIfEveryOtherReadIsLost(t *testing.T) {
 	read := regexp.MustCompile(`PUB \$JS\.API\.(INFO|STREAM\.(INFO|LIST|MSG\.GET)|CONSUMER\.INFO)`)
-	var reads atomic.Int64
+	var reads, lostAt atomic.Int64
 	lose := func(p []byte) []byte {
 		return read.ReplaceAllFunc(p, func(request []byte) []byte {
-			if reads.Add(1)%2 == 0 {
+			// Of reads that are sent at once, only one is lost. Otherwise the same one could lose every try.
+			if now := time.Now().UnixNano(); reads.Add(1)%2 == 0 || lostAt.Swap(now) == now {
 				return request
 			}
 			return bytes.Replace(request, []byte("$JS.API."), []byte("$JS.NOT."), 1)

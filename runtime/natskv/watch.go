@@ -56,6 +56,9 @@ func (b *Bucket) VersionsIn(ctx context.Context, scope kv.Scope, revision uint64
 	}
 }
 
+// Sampler reads samples of the bucket, whose stream info describes. It is for the packages of this module.
+func (b *Bucket) Sampler(info *jetstream.StreamInfo) kvwatch.Sampler { return b.watches.Sampler(info) }
+
 func keyVersionOf(u *kv.Update) kv.KeyVersion {
 	return kv.KeyVersion{Key: u.Key, Version: u.Version, Op: u.Op, UnixNano: u.UnixNano, TTL: u.TTL}
 }

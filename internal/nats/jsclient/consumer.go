@@ -208,26 +208,47 @@ func (e *consumerLimitError) Hint() string {
 
 // PullOne has a consumer deliver one message to sub. That is zero if the consumer has none.
 func (a API) PullOne(ctx context.Context, consumer string, sub *nats.Subscription) (StoredMsg, error) {
+	messages, err := a.Pull(ctx, consumer, sub, 1, 0)
+	if len(messages) == 0 {
+		return StoredMsg{}, err
+	}
+	return messages[0], nil
+}
+
+// Pull has a consumer deliver to sub what it has now, up to a number of messages and of bytes. 0 bytes is no limit.
+func (a API) Pull(ctx context.Context, consumer string, sub *nats.Subscription, batch, bytes int) ([]StoredMsg, error) {
 	const noMessages = "404"
 	next := a.Prefix + "CONSUMER.MSG.NEXT." + consumer
 	ctx, stop := natsperm.Watch(ctx, a.Conn, next)
 	defer stop()
-	if err := a.Conn.PublishRequest(next, sub.Subject, []byte(`{"batch":1,"no_wait":true}`)); err != nil {
-		return StoredMsg{}, err
+	request := fmt.Appendf(nil, `{"batch":%d,"max_bytes":%d,"no_wait":true}`, batch, bytes)
+	if err := a.Conn.PublishRequest(next, sub.Subject, request); err != nil {
+		return nil, err
 	}
-	m, err := sub.NextMsgWithContext(ctx)
-	switch {
-	case errors.Is(err, nats.ErrNoResponders):
-		return StoredMsg{}, ErrNoDelivery
-	case err != nil:
-		return StoredMsg{}, cmp.Or(context.Cause(ctx), err)
+
+	var parser jsapi.AckParser
+	messages := make([]StoredMsg, 0, batch)
+	for len(messages) < batch {
+		m, err := sub.NextMsgWithContext(ctx)
+		switch {
+		case errors.Is(err, nats.ErrNoResponders):
+			return nil, ErrNoDelivery
+		case err != nil:
+			return nil, cmp.Or(context.Cause(ctx), err)
+		}
+		ack, isMessage := parser.Parse(m.Reply)
+		if !isMessage {
+			if code, text := jsapi.Status(m); code != noMessages && len(messages) == 0 {
+				return nil, fmt.Errorf("%w: status %s %s", ErrNoDelivery, code, text)
+			}
+			break
+		}
+		messages = append(messages, StoredMsg{
+			Subject: m.Subject, Seq: ack.StreamSeq, Data: m.Data, Time: time.Unix(0, ack.UnixNano), Delivered: m.Header,
+		})
+		if ack.Pending == 0 {
+			break
+		}
 	}
-	if ack, ok := new(jsapi.AckParser).Parse(m.Reply); ok {
-		at := time.Unix(0, ack.UnixNano)
-		return StoredMsg{Subject: m.Subject, Seq: ack.StreamSeq, Data: m.Data, Time: at, Delivered: m.Header}, nil
-	}
-	if code, text := jsapi.Status(m); code != noMessages {
-		return StoredMsg{}, fmt.Errorf("%w: status %s %s", ErrNoDelivery, code, text)
-	}
-	return StoredMsg{}, nil
+	return messages, nil
 }

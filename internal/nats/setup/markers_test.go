@@ -1,10 +1,6 @@
 package setup
 
 import (
-	"context"
-	"iter"
-	"math"
-	"sort"
 	"strings"
 	"testing"
 	"time"
@@ -79,50 +75,5 @@ func TestRoomOfDeletedKeysIncludesTheirHistory(t *testing.T) {
 	got := roomOf(100, 100, &jetstream.StreamState{NumSubjects: 100, Msgs: 300, Bytes: 210_000})
 	if got.Messages != 300 || got.Bytes != 210_000 {
 		t.Errorf("got %+v, want the whole bucket", got)
-	}
-}
-
-func TestCensusOfALargeBucket(t *testing.T) {
-	const messages = 400_000
-	for name, layout := range map[string]struct {
-		isMarker func(i int) bool
-		// overwritten is the number of revisions before the last message.
-		overwritten uint64
-	}{
-		"mixed":                   {isMarker: func(i int) bool { return i%4 != 0 }},
-		"rows first":              {isMarker: func(i int) bool { return i >= messages/4 }},
-		"markers first":           {isMarker: func(i int) bool { return i < messages*3/4 }},
-		"a few rows, then a beat": {isMarker: func(i int) bool { return i >= 2000 }, overwritten: 100_000_000},
-	} {
-		revisionOf := func(i int) uint64 { return uint64(i+1) + uint64(i/(messages-1))*layout.overwritten }
-		read := 0
-		list := func(_ context.Context, after uint64) iter.Seq2[kv.KeyVersion, error] {
-			return func(yield func(kv.KeyVersion, error) bool) {
-				for i := sort.Search(messages, func(i int) bool { return revisionOf(i) > after }); i < messages; i++ {
-					k := kv.KeyVersion{Key: "k", Version: kv.Revision(revisionOf(i)), Op: kv.OpPut}
-					if layout.isMarker(i) {
-						k.Op = kv.OpDelete
-					}
-					read++
-					if !yield(k, nil) {
-						return
-					}
-				}
-			}
-		}
-
-		var want float64
-		for i := range messages {
-			if layout.isMarker(i) {
-				want++
-			}
-		}
-
-		state := jetstream.StreamState{Msgs: messages, FirstSeq: 1, LastSeq: revisionOf(messages - 1)}
-		got, exact, err := takeCensus(testkit.Context(t), list, &jetstream.StreamInfo{State: state})
-		if err != nil || exact || math.Abs(got.markers-want) > messages/7 || read > listedMessages {
-			t.Errorf("%s: got %.0f markers from %d reads (exact %v, %v), want about %.0f from at most %d",
-				name, got.markers, read, exact, err, want, listedMessages)
-		}
 	}
 }

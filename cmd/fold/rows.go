@@ -109,8 +109,9 @@ func (p *program) printRows(ctx context.Context, f *rowsFlags, args []string) er
 		return err
 	}
 	out, n := bufio.NewWriter(p.Stdout), uint64(0)
-	err = eachRow(ctx, args[0], keys.text, func(row foldhttp.Row) error {
-		if !keys.takes(row.Key) || f.rejected && !row.Rejected || f.unconfirmed && !row.Unconfirmed {
+	query := foldhttp.RowQuery{Prefix: keys.text, Filter: keys.filter, Rejected: f.rejected, Unconfirmed: f.unconfirmed}
+	err = eachRow(ctx, args[0], query, func(row foldhttp.Row) error {
+		if !keys.takes(row.Key) {
 			return nil
 		}
 		text, err := f.format(&row, tables, p.Width)
@@ -122,6 +123,10 @@ func (p *program) printRows(ctx context.Context, f *rowsFlags, args []string) er
 		}
 		return err
 	})
+	isNarrowed := f.rejected || f.unconfirmed
+	if err == nil && isNarrowed && !keys.found && len(args) > 1 {
+		err = keys.findAny(ctx, args[0])
+	}
 	if err = cmp.Or(out.Flush(), err); errors.Is(err, errEnoughRows) || errors.Is(err, syscall.EPIPE) {
 		return nil
 	}
@@ -133,6 +138,17 @@ func (p *program) printRows(ctx context.Context, f *rowsFlags, args []string) er
 		keys.warnOfNoMatch(p.Stderr)
 	}
 	return err
+}
+
+// findAny looks for one row that k takes, to tell a selection without rejected rows from a mistyped one.
+// It returns errEnoughRows if there is one.
+func (k *keyPrefix) findAny(ctx context.Context, path string) error {
+	return eachRow(ctx, path, foldhttp.RowQuery{Prefix: k.text, Filter: k.filter}, func(row foldhttp.Row) error {
+		if k.takes(row.Key) {
+			return errEnoughRows
+		}
+		return nil
+	})
 }
 
 // explainEscapes says how the fields in a prefix that matches no key may have to be written.
@@ -160,13 +176,13 @@ func (p *program) explainEscapes(path, prefix string) {
 }
 
 // eachRow reads a store or an artifact, or else the socket of the fold that has the store open.
-func eachRow(ctx context.Context, path, prefix string, do func(foldhttp.Row) error) error {
+func eachRow(ctx context.Context, path string, q foldhttp.RowQuery, do func(foldhttp.Row) error) error {
 	s, openErr := openStore(path, storeAuto)
 	if openErr == nil {
-		return cmp.Or(foldhttp.ScanRows(ctx, s, prefix, do), s.Close())
+		return cmp.Or(q.Scan(ctx, s, do), s.Close())
 	}
 	if errors.Is(openErr, store.ErrLocked) {
-		if _, err := foldhttp.NewClient(path).Rows(ctx, prefix, do); !errors.Is(err, foldhttp.ErrNotServing) {
+		if _, err := foldhttp.NewClient(path).Query(ctx, q, do); !errors.Is(err, foldhttp.ErrNotServing) {
 			return err
 		}
 	}

@@ -86,6 +86,24 @@ func TestATableAndItsFieldsSelectTheRowsOfAStore(t *testing.T) {
 	}
 }
 
+func TestRejectedRowsAreToldFromAMistypedSelection(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
+	w.put(t, "good")
+	w.raw(t, "route.u.bad", "no route")
+	stopped, artifact := w.fold(t, storeLog)
+	_, _, running := w.journaling(t, storeLog, t.TempDir())
+
+	for _, path := range []string{stopped, artifact, running} {
+		for prefix, want := range map[string]string{"route.": "route.u.bad\n", "route.t.": ""} {
+			if got := w.expect(t, cli.ExitOK, "rows", path, prefix, "--rejected", "--keys"); got != want {
+				t.Errorf("rejected under %s: got %q, want %q", prefix, got, want)
+			}
+		}
+		holdsAll(t, w.expect(t, cli.ExitOK, "rows", path, "rout.", "--rejected"), "no NATS key in the store begins")
+	}
+}
+
 func TestAParentSelectsTheRowsOfAStore(t *testing.T) {
 	t.Parallel()
 	w, ctx := newWorld(t, natskv.BucketConfig{}, natstest.Options{}), testkit.Context(t)

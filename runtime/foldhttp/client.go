@@ -75,7 +75,12 @@ func (c *Client) Rejected(ctx context.Context, limit int) (r Rejected, err error
 // Rows is ScanRows on one snapshot of a live fold, whose revision it returns. It needs the socket. If the stream breaks
 // off, as it does when the fold is closed, the error matches ErrTruncated.
 func (c *Client) Rows(ctx context.Context, prefix string, f func(Row) error) (revision uint64, err error) {
-	body, err := c.call(ctx, http.MethodGet, "/rows", url.Values{"prefix": {prefix}})
+	return c.Query(ctx, RowQuery{Prefix: prefix}, f)
+}
+
+// Query is Rows for the rows that q selects.
+func (c *Client) Query(ctx context.Context, q RowQuery, f func(Row) error) (revision uint64, err error) {
+	body, err := c.call(ctx, http.MethodGet, "/rows", q.values())
 	if err != nil {
 		return 0, err
 	}
@@ -94,6 +99,9 @@ func (c *Client) Rows(ctx context.Context, prefix string, f func(Row) error) (re
 			return 0, fmt.Errorf("%w after %d: %s", ErrTruncated, n, line.Error)
 		case line.RawKey != nil:
 			line.Row.Key = string(line.RawKey)
+		}
+		if !q.selects(line.Row) { // a node of an earlier release knows only the prefix
+			continue
 		}
 		if err := f(*line.Row); err != nil {
 			return 0, err

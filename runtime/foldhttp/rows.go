@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"net/url"
+	"strconv"
 	"time"
 	"unicode/utf8"
 
@@ -35,9 +37,74 @@ type Row struct {
 	Secret bool `json:"secret,omitempty"`
 }
 
+// RowQuery selects the rows that meet all of its conditions. Its zero value selects every row.
+type RowQuery struct {
+	// Prefix is the beginning of the keys.
+	Prefix string
+	// Filter is a NATS filter of the keys, such as route.*.shop.
+	Filter string
+	// Rejected and Unconfirmed select only the rows in which those fields are true.
+	Rejected, Unconfirmed bool
+}
+
+func parseRowQuery(v url.Values) RowQuery {
+	return RowQuery{
+		Prefix: v.Get("prefix"), Filter: v.Get("filter"),
+		Rejected: v.Get("rejected") == "true", Unconfirmed: v.Get("unconfirmed") == "true",
+	}
+}
+
+func (q RowQuery) values() url.Values {
+	return url.Values{
+		"prefix": {q.Prefix}, "filter": {q.Filter},
+		"rejected": {strconv.FormatBool(q.Rejected)}, "unconfirmed": {strconv.FormatBool(q.Unconfirmed)},
+	}
+}
+
+func (q RowQuery) passesFilter(key string) bool {
+	return q.Filter == "" || rowcodec.MatchesFilter(q.Filter, key)
+}
+
+// selects tests a row whose key has the prefix.
+func (q RowQuery) selects(row *Row) bool {
+	hasMarks := (row.Rejected || !q.Rejected) && (row.Unconfirmed || !q.Unconfirmed)
+	return hasMarks && q.passesFilter(row.Key)
+}
+
+// eachCandidate calls f with the keys that q may select, and their records. The rejected and the unconfirmed keys are
+// listed in spaces of their own, so finding them reads no other row.
+func (q RowQuery) eachCandidate(ctx context.Context, g store.Getter, f func(key string, record []byte) error) error {
+	listed := store.AppendKey(nil, store.SpaceData, q.Prefix)
+	switch {
+	case q.Rejected:
+		listed = layout.RejectionPrefix(q.Prefix)
+	case q.Unconfirmed:
+		listed = store.AppendKey(nil, store.SpaceUnconfirmed, q.Prefix)
+	}
+	return store.EachValue(ctx, g, listed, func(storeKey, value []byte) error {
+		key := store.NATSKey(storeKey)
+		if !q.passesFilter(key) {
+			return nil
+		}
+		if isRecord := !q.Rejected && !q.Unconfirmed; isRecord {
+			return f(key, value)
+		}
+		record, err := layout.Newest(g, key)
+		if err != nil || record == nil { // a projection's rejected record has no row
+			return err
+		}
+		return f(key, record)
+	})
+}
+
 // ScanRows calls f with each row of a store or snapshot whose key begins with prefix, in key order. The values are valid
 // until f returns.
 func ScanRows(ctx context.Context, g store.Getter, prefix string, f func(Row) error) error {
+	return RowQuery{Prefix: prefix}.Scan(ctx, g, f)
+}
+
+// Scan is ScanRows for the rows that q selects.
+func (q RowQuery) Scan(ctx context.Context, g store.Getter, f func(Row) error) error {
 	marked, err := store.HasAny(g, store.SpaceUnconfirmed)
 	if err != nil {
 		return err
@@ -46,12 +113,12 @@ func ScanRows(ctx context.Context, g store.Getter, prefix string, f func(Row) er
 	if err != nil {
 		return err
 	}
-	return store.EachValue(ctx, g, store.AppendKey(nil, store.SpaceData, prefix), func(key, record []byte) error {
-		row, err := parseRow(store.NATSKey(key), record)
+	return q.eachCandidate(ctx, g, func(key string, record []byte) error {
+		row, err := parseRow(key, record)
 		if err == nil && marked {
 			row.Unconfirmed, err = store.IsUnconfirmed(g, row.Key)
 		}
-		if err != nil {
+		if err != nil || !q.selects(row) {
 			return err
 		}
 		row.Secret = secrets.Contains(row.Key)
@@ -120,7 +187,7 @@ func serveRows(w http.ResponseWriter, r *http.Request, f *runtime.Fold) {
 	defer func() { _ = snap.Close() }()
 	w.Header().Set("Content-Type", "application/x-ndjson")
 	enc, last := json.NewEncoder(w), rowsLine{End: &rowsEnd{Revision: snap.Cursor().Revision()}}
-	err = ScanRows(r.Context(), snap.Raw(), r.URL.Query().Get("prefix"), func(row Row) error {
+	err = parseRowQuery(r.URL.Query()).Scan(r.Context(), snap.Raw(), func(row Row) error {
 		line := rowsLine{Row: &row}
 		if !utf8.ValidString(row.Key) {
 			line.RawKey = []byte(row.Key)

@@ -80,7 +80,7 @@ func (s SecretKeys) Contains(key string) bool { return s.Index(key) >= 0 }
 
 // Index returns the position of the first filter that a NATS key matches, or -1.
 func (s SecretKeys) Index(key string) int {
-	return slices.IndexFunc(s, func(filter string) bool { return matchesFilter(filter, key) })
+	return slices.IndexFunc(s, func(filter string) bool { return MatchesFilter(filter, key) })
 }
 
 // Prefix returns the text with which all keys of the filter at a position begin.
@@ -91,7 +91,8 @@ func (s SecretKeys) Prefix(i int) string {
 	return s[i]
 }
 
-func matchesFilter(filter, key string) bool {
+// MatchesFilter reports whether a NATS key matches a filter such as token.*.
+func MatchesFilter(filter, key string) bool {
 	more := true
 	for want := range strings.SplitSeq(filter, ".") {
 		if !more || want == ">" {

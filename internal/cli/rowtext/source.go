@@ -45,7 +45,10 @@ type fileSystem struct {
 }
 
 // fileStamp narrows the search for a file, since os.SameFile can only compare two.
-type fileStamp struct{ size, modified int64 }
+type fileStamp struct {
+	size, modified int64
+	inode          uint64
+}
 
 type namedFile struct {
 	name string
@@ -66,7 +69,7 @@ func (s *fileSystem) identify(name string) string {
 		return s.withoutLinks(name)
 	}
 
-	stamp := fileStamp{info.Size(), info.ModTime().UnixNano()}
+	stamp := fileStamp{info.Size(), info.ModTime().UnixNano(), inodeOf(info)}
 	for _, seen := range s.onDisk[stamp] {
 		if os.SameFile(info, seen.info) {
 			return seen.name

@@ -33,12 +33,7 @@ func (r *Reader) hasOnlyNotes(n *node) bool {
 // topLevel reads a document that is a mapping. Beside the names of tables, it may have notes and names that begin with
 // "x-". A single row keeps the latter, since they can be its fields.
 func (r *Reader) topLevel(n node) {
-	rest := n
-	rest.kids = slices.DeleteFunc(slices.Clone(n.kids), func(kid node) bool {
-		return isNote(kid.name) || strings.HasPrefix(kid.name, "x-")
-	})
-
-	switch {
+	switch rest := withoutNotes(n); {
 	case len(rest.kids) == len(n.kids):
 		r.item(&n)
 	case len(rest.kids) == 0 && r.Default == "":
@@ -48,4 +43,12 @@ func (r *Reader) topLevel(n node) {
 	default:
 		r.item(&n)
 	}
+}
+
+// withoutNotes returns a mapping without what may stand beside the names of tables.
+func withoutNotes(n node) node {
+	n.kids = slices.DeleteFunc(slices.Clone(n.kids), func(kid node) bool {
+		return isNote(kid.name) || strings.HasPrefix(kid.name, "x-")
+	})
+	return n
 }

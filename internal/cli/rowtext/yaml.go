@@ -10,23 +10,6 @@ import (
 	"go.yaml.in/yaml/v4"
 )
 
-// yamlDocuments yields the documents of a text. Each is parsed alone, so that a flaw hides nothing in the others.
-func yamlDocuments(text string) iter.Seq2[node, *flaw] {
-	return func(yield func(node, *flaw) bool) {
-		parser := yamlParser{budget: aliasBytes + aliasFactor*len(text)}
-		for line, doc := range splitYAML(text) {
-			if strings.Count(doc, "\n")+strings.Count(doc, ",") > maxValues {
-				yield(node{}, tooMany(line))
-				return
-			}
-			n, bad := parser.parse(doc, line)
-			if !yield(n, bad) || bad != nil && bad.limit {
-				return
-			}
-		}
-	}
-}
-
 // splitYAML yields the text between document markers, with the number of its first line.
 func splitYAML(text string) iter.Seq2[int32, string] {
 	return func(yield func(int32, string) bool) {
@@ -58,26 +41,46 @@ func isMarker(line string) bool {
 
 // yamlParser parses YAML with the library, and expands aliases and merge keys.
 type yamlParser struct {
-	budget int   // the bytes that aliases may still add
-	values int   // of the document
-	before int32 // the lines before the document
+	budget  int   // the bytes that aliases may still add
+	values  int   // of the piece
+	before  int32 // the lines before the piece
+	anchors anchorTable
 }
 
-func (y *yamlParser) parse(doc string, line int32) (node, *flaw) {
-	y.before, y.values = line-1, 0
+// loader returns the library's reader of a piece.
+func (y *yamlParser) loader(text string) *yaml.Loader {
+	// It fails only for invalid options.
+	l, _ := yaml.NewLoader(strings.NewReader(text), yaml.WithV3Defaults(), yaml.WithPlugin(&y.anchors))
+	return l
+}
+
+// load parses a document, or a piece of one, that begins on a line. Its nodes have the lines of the file.
+// The result is nil if the text has none.
+func (y *yamlParser) load(doc string, line int32) (*yaml.Node, *flaw) {
+	y.before = line - 1
 	var root yaml.Node
-	d := yaml.NewDecoder(strings.NewReader(doc))
-	if err := d.Decode(&root); errors.Is(err, io.EOF) {
-		return node{}, nil
+	l := y.loader(doc)
+	if err := l.Load(&root); errors.Is(err, io.EOF) {
+		return nil, nil
 	} else if err != nil {
-		return node{}, y.flaw(doc, err)
+		return nil, y.flaw(doc, err)
 	}
-	if err := d.Decode(new(yaml.Node)); err == nil {
-		return node{}, &flaw{line: line, reason: "invalid YAML: put --- on a line of its own"}
+	if err := l.Load(new(yaml.Node)); err == nil {
+		return nil, &flaw{line: line, reason: "invalid YAML: put --- on a line of its own"}
 	} else if !errors.Is(err, io.EOF) {
-		return node{}, y.flaw(doc, err)
+		return nil, y.flaw(doc, err)
 	}
-	return y.convert(root.Content[0], 0, false)
+	eachNode(&root, func(n *yaml.Node) { n.Line += int(y.before) })
+	return root.Content[0], nil
+}
+
+// convertRoot converts a result of load.
+func (y *yamlParser) convertRoot(root *yaml.Node) (node, *flaw) {
+	if root == nil {
+		return node{}, nil
+	}
+	y.values = 0
+	return y.convert(root, 0, false)
 }
 
 // mistakenLine returns the line of a document that a person has to correct.
@@ -95,7 +98,7 @@ func mistakenLine(doc string, e *yaml.LoadError) int {
 
 // openQuote returns the line of a quote that is still open when a line of the document begins, or 0. The library takes the next
 // quote for its end, however far away that is, and fails only there.
-func openQuote(doc string, line int) int {
+func (y *yamlParser) openQuote(doc string, line int) int {
 	end := 0
 	for text := range strings.Lines(doc) {
 		if line--; line == 0 {
@@ -103,7 +106,7 @@ func openQuote(doc string, line int) int {
 		}
 		end += len(text)
 	}
-	e, ok := errors.AsType[*yaml.LoadError](yaml.NewDecoder(strings.NewReader(doc[:end])).Decode(new(yaml.Node)))
+	e, ok := errors.AsType[*yaml.LoadError](y.loader(doc[:end]).Load(new(yaml.Node)))
 	if !ok || !strings.Contains(e.ContextMsg, "quoted scalar") {
 		return 0
 	}
@@ -121,7 +124,7 @@ func (y *yamlParser) flaw(doc string, err error) *flaw {
 		reason = "unknown anchor"
 	}
 	at := y.before + int32(line)
-	if opens := openQuote(doc, line); opens > 0 {
+	if opens := y.openQuote(doc, line); opens > 0 {
 		return &flaw{line: y.before + int32(opens), reason: fmt.Sprintf("invalid YAML: the quote on this line is still open on line %d: %s", at, reason)}
 	}
 	switch {
@@ -144,7 +147,7 @@ func (y *yamlParser) flaw(doc string, err error) *flaw {
 }
 
 func (y *yamlParser) convert(from *yaml.Node, depth int, aliased bool) (node, *flaw) {
-	n := node{line: y.before + int32(from.Line)}
+	n := node{line: int32(from.Line)}
 	y.values++
 	if aliased {
 		y.budget -= len(from.Value) + len(", ")
@@ -188,7 +191,7 @@ const secondMerge = "<< is given twice, also on line %d; " +
 	"give one list, in which the first mapping wins, as in <<: [*override, *defaults]"
 
 func (y *yamlParser) mapping(from *yaml.Node, depth int, aliased bool) (node, *flaw) {
-	n := node{kind: mapping, line: y.before + int32(from.Line), kids: make([]node, 0, len(from.Content)/2)}
+	n := node{kind: mapping, line: int32(from.Line), kids: make([]node, 0, len(from.Content)/2)}
 	var merged []node
 	var mergeLine int32 // of the first <<
 	for i := 0; i < len(from.Content); i += 2 {

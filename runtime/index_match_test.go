@@ -321,6 +321,80 @@ func TestMatchInMemorySeesOneState(t *testing.T) {
 	wg.Wait()
 }
 
+// A lookup that an update overlaps is repeated under the gate's lock, which a bulk change holds most of the time.
+func TestOnlyAMovedEntryRepeatsALookup(t *testing.T) {
+	log := rig.NewLog()
+	setRule(t, log, &matchedv1.Rule{Hosts: []string{"a.example"}})
+	m := startMatched(t, log, rig.OpenStore(t, rig.Backends[0], t.TempDir()))
+
+	for _, c := range []struct {
+		name string
+		rule *matchedv1.Rule
+		want int
+	}{
+		{"same entries", &matchedv1.Rule{Hosts: []string{"A.example"}}, 1},
+		{"added entry", &matchedv1.Rule{Hosts: []string{"a.example", "b.example"}}, 2},
+		{"removed entry", &matchedv1.Rule{Hosts: []string{"a.example"}}, 2},
+	} {
+		calls := 0
+		runtime.GateOf(m.rules.Table).Lookup(func() any {
+			if calls++; calls == 1 {
+				setRule(t, log, c.rule)
+				m.CaughtUp(t, log)
+			}
+			return nil
+		})
+		if calls != c.want {
+			t.Errorf("%s: the lookup runs %d times, want %d", c.name, calls, c.want)
+		}
+
+		if got, _ := m.rules.PeekByURL("", "a.example", "/"); !slices.Equal(got.GetHosts(), c.rule.Hosts) {
+			t.Errorf("%s: PeekByURL finds %v, want %v", c.name, got, c.rule)
+		}
+	}
+}
+
+// Each update gives a row the next number and keeps its entries. No way to read it returns a lower one afterwards.
+func TestLookupsOfAReplacedRowNeverGoBack(t *testing.T) {
+	hosts := []string{"a.example", "b.example", "*.example"}
+	log := rig.NewLog()
+	set := func(n int) { // hosts that differ only in case have the same entry
+		spelling := strings.NewReplacer("0", "A", "1", "a").Replace(fmt.Sprintf("%016b", n))
+		setRule(t, log, &matchedv1.Rule{Hosts: append([]string{spelling}, hosts...)})
+	}
+	set(0)
+	m := startMatched(t, log, rig.OpenStore(t, rig.Backends[0], t.TempDir()))
+
+	var stop atomic.Bool
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		last := ""
+		see := func(r *matchedv1.Rule, ok bool) {
+			if !ok || r.Hosts[0] < last {
+				t.Errorf("after %s, a lookup finds %v", last, r)
+				stop.Store(true)
+				return
+			}
+			last = r.Hosts[0]
+		}
+		for !stop.Load() {
+			for _, host := range []string{"a.example", "b.example", "c.example"} {
+				see(m.rules.PeekByURL("", host, "/"))
+				see(m.rules.Peek(mf.RuleKey{}))
+			}
+		}
+	})
+
+	for n := range 5000 {
+		set(n)
+		if n%50 == 0 {
+			m.CaughtUp(t, log)
+		}
+	}
+	stop.Store(true)
+	wg.Wait()
+}
+
 // Each batch gives a row of each table the next number, so a later Peek never returns a lower one.
 func TestPeekSeesWholeBatchesAcrossTables(t *testing.T) {
 	log := rig.NewLog()

@@ -14,6 +14,7 @@ import (
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 	"github.com/typedfold/fold/internal/fold/follower"
+	"github.com/typedfold/fold/internal/row/resident"
 	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/repair"
@@ -46,6 +47,9 @@ func ParseListedKeys[K Key, V proto.Message](t *Table[K, V]) (took bool) {
 	took, t.v.t.takesKeys = t.v.t.takesKeys, false
 	return took
 }
+
+// GateOf returns the gate of a table's residents.
+func GateOf[K Key, V proto.Message](t *Table[K, V]) *resident.Gate { return t.v.t.gate }
 
 // SetRefoldRows sets the number of rows that a refold reads in one batch.
 func (b *Builder) SetRefoldRows(n int) { b.refoldRows = n }

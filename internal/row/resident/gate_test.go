@@ -1,8 +1,12 @@
 package resident
 
 import (
+	"runtime"
+	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 func TestASlowPartDelaysOnlyItsOwnReaders(t *testing.T) {
@@ -32,5 +36,52 @@ func TestASlowPartDelaysOnlyItsOwnReaders(t *testing.T) {
 			}
 		}
 		ChangeAll(parts)
+	}
+}
+
+func TestReplaceDelaysNoReaderOfAnotherValue(t *testing.T) {
+	var g Gate
+	g.Replace("new", func() {
+		for _, value := range []any{"old", "another row", nil} {
+			found := make(chan any, 1)
+			go func() {
+				g.Pass()
+				found <- g.Lookup(func() any { return value })
+			}()
+			if got := testkit.Receive(t, "a lookup during Replace", found); got != value {
+				t.Errorf("Lookup returns %v, want %v", got, value)
+			}
+		}
+	})
+
+	if g.replacement.Load() != nil {
+		t.Error("the gate keeps the value, which a purge could then not free")
+	}
+}
+
+func TestReplaceDelaysReadersOfItsValueOrOfSeveralRows(t *testing.T) {
+	for name, read := range map[string]func(*Gate){
+		"Lookup": func(g *Gate) { g.Lookup(func() any { return "new" }) },
+		"Read":   func(g *Gate) { g.Read(func() {}) },
+	} {
+		var g Gate
+		var complete atomic.Bool
+		begun, sawAll := make(chan bool), make(chan bool, 1)
+		g.Replace("new", func() {
+			go func() {
+				begun <- true
+				read(&g)
+				sawAll <- complete.Load()
+			}()
+			<-begun
+			for range 100 {
+				runtime.Gosched() // lets a reader return that does not wait
+			}
+			complete.Store(true)
+		})
+
+		if !testkit.Receive(t, name, sawAll) {
+			t.Errorf("%s returns halfway through Replace", name)
+		}
 	}
 }

@@ -153,9 +153,23 @@ func (in *incident) wantTrueWarning(m *member) {
 		}
 		clear(m.lost)
 	}
+	m.mayWarn = m.mayWarn || (c != nil && c.Further && in.hadOverwrittenRow(m))
 	if c != nil && (c.Further || c.Error != "") && !m.mayWarn {
 		in.Errorf("%s warns of its safety copy %+v, want no warning", m.name, *c)
 	}
+}
+
+// hadOverwrittenRow reports whether a node had a lost row that no following node had, and that was written again after
+// the loss. The node can't tell whether that write has gone by an older value, as a Mutate would.
+func (in *incident) hadOverwrittenRow(m *member) bool {
+	for key, c := range m.has {
+		isLost := c.origin != "" && (in.kind != restored || c.number > in.backedUpTo)
+		followerHad := func(other *member) bool { return other.wasFollowing && other.has[key] == c }
+		if isLost && in.certain[key].number > in.lostAt && !slices.ContainsFunc(in.members, followerHad) {
+			return true
+		}
+	}
+	return false
 }
 
 // wantRecovered checks the end of a correct recovery, on the bucket and on all running nodes.

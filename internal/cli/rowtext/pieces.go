@@ -9,7 +9,7 @@ import (
 	"go.yaml.in/yaml/v4"
 )
 
-// This file reads a long YAML document in pieces, since the library's tree takes 40 times the size of its text.
+// This file reads a long YAML document in pieces, since the library's tree takes many times the size of its text.
 //
 // A piece ends before a row or before the name of a table. findCuts only guesses those places from the indentation. The
 // library then confirms the guess: the piece must parse, and end in the list or the mapping that the next one

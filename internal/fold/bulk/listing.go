@@ -10,10 +10,10 @@ type Listing struct {
 	NoValues bool
 }
 
-// Within returns the smallest listing of a scope that has the keys with a prefix that match a filter. Both may be empty.
+// Within narrows the listing of a scope to the keys that have a prefix and match a filter. Both may be empty.
 //
-// It is the whole scope if that has several filters. The server permits such a listing by another subject than one with
-// a single filter, and a user may have only that permission.
+// It is the whole scope if that has several filters. Such a listing needs another permission than one with a single
+// filter, and a user may have only the former.
 func Within(scope kv.Scope, prefix, filter string) Listing {
 	narrow, err := kv.Prefixes(prefix)
 	if filters, _ := scope.Filters(); err != nil || len(filters) > 1 || !scope.Covers(narrow) {

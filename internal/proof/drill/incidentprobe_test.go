@@ -38,11 +38,8 @@ func (in *incident) probe(m *member, db *fold.DB[routesv1fold.EdgeTables]) (stop
 			return nil, errDeclined
 		})
 
-		// A create reads nothing, so it depends on the end of the watch.
-		if s := db.Status(); s.WatchError != "" || s.Resumable {
-			if _, err := routes.Create(ctx, &routesv1.Route{Tenant: key.Tenant, Domain: key.Domain}); err == nil {
-				in.Errorf("Create on %s has replaced %v, want an error", m.name, key)
-			}
+		if _, err := routes.Create(ctx, &routesv1.Route{Tenant: key.Tenant, Domain: key.Domain}); err == nil {
+			in.Errorf("Create on %s has replaced %v, want an error", m.name, key)
 		}
 	}
 

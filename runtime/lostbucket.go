@@ -42,9 +42,10 @@ func (w *writer) mayHaveExpired(key string, own store.Record) bool {
 }
 
 // lastingRow returns the fold's row if a healthy bucket has a message for its key, and otherwise the zero value.
+// A mirror may have a row that its origin has purged, so none of its rows counts.
 func (w *writer) lastingRow(ctx context.Context, key string) store.Record {
 	own := w.ownRow(key)
-	if own.Version.IsUnknown() || !w.refusesWhenLost(ctx) || w.mayHaveExpired(key, own) {
+	if own.Version.IsUnknown() || !w.refusesWhenLost(ctx) || w.fold().follower.IsMirror() || w.mayHaveExpired(key, own) {
 		return store.Record{}
 	}
 	return own

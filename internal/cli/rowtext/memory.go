@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 
+	"go.yaml.in/yaml/v4"
+
 	"github.com/typedfold/fold/internal/sys/container"
 )
 
@@ -27,10 +29,33 @@ func countMarks(text string) (marks int) {
 	return marks
 }
 
-// checkYAML returns a flaw if the rows of a text would not fit in memory.
-func (r *Reader) checkYAML(text string) *flaw {
-	need := memoryPerByte*uint64(len(text)) + memoryPerMark*uint64(countMarks(text))
-	return r.checkMemory(need, 0, "the file", "apply its rows in parts")
+// density relates the entries of lists and mappings in what was parsed of a file to all of the file. Each entry takes a
+// mark, but the marks inside texts take no memory.
+type density struct {
+	bytes, marks    int // of the file
+	parsed, entries int
+}
+
+// add counts a piece. root may be nil.
+func (d *density) add(bytes int, root *yaml.Node) {
+	d.parsed += bytes
+	if root == nil {
+		return
+	}
+	eachNode(root, func(n *yaml.Node) {
+		if n.Kind == yaml.MappingNode {
+			d.entries += len(n.Content) / 2
+		} else {
+			d.entries += len(n.Content)
+		}
+	})
+}
+
+// checkFile returns a flaw if the rows of a file would not fit in memory, supposing that the rest is like the part that
+// was parsed.
+func (r *Reader) checkFile(d *density) *flaw {
+	marks := min(uint64(d.marks), uint64(d.entries)*uint64(d.bytes)/uint64(max(d.parsed, 1)))
+	return r.checkMemory(memoryPerByte*uint64(d.bytes)+memoryPerMark*marks, 0, "the file", "apply its rows in parts")
 }
 
 // checkPiece returns a flaw if a text is too large to parse at once, beside a number of nodes that are kept.

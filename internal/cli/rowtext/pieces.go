@@ -94,11 +94,8 @@ func (p *piece) isLast() bool { return len(p.rest) == 1 }
 
 // readYAML reads the documents of a text. Each is parsed alone, so that a flaw hides nothing in the others.
 func (r *Reader) readYAML(text string, size int) {
-	if bad := r.checkYAML(text); bad != nil {
-		r.document(node{}, bad)
-		return
-	}
 	y := yamlParser{budget: aliasBytes + aliasFactor*len(text)}
+	y.density = density{bytes: len(text), marks: countMarks(text)}
 	for line, doc := range splitYAML(text) {
 		y.anchors = anchorTable{}
 		if bad := r.readPieces(&y, doc, findCuts(doc, line, size)); bad != nil {
@@ -157,6 +154,11 @@ func (r *Reader) nextPiece(y *yamlParser, doc string, previous piece) (piece, *f
 		if root, bad = y.load(previous.head+text, line); bad != nil && (bad.limit || p.isLast()) {
 			return p, bad
 		}
+		y.density.add(len(text), root)
+		if excess := r.checkFile(&y.density); excess != nil {
+			return p, excess
+		}
+
 		var isConfirmed bool
 		if p.head, isConfirmed = headAfter(root, p.rest[0]); !isConfirmed && !p.isLast() {
 			continue

@@ -45,6 +45,7 @@ type yamlParser struct {
 	values  int   // of the piece
 	before  int32 // the lines before the piece
 	anchors anchorTable
+	density density
 }
 
 // loader returns the library's reader of a piece.

@@ -3,11 +3,12 @@ package bulk
 import (
 	"cmp"
 	"context"
-	"math/rand/v2"
 	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
+
+	"github.com/typedfold/fold/internal/sys/jitter"
 )
 
 // Single reads are sent in rounds. Small rounds are slow over a long link. But a server drops a connection for which it
@@ -29,8 +30,13 @@ const (
 // ReadEach calls read for each i below n, several at once, until one fails. read makes one request, and returns the
 // bytes of the key and value in its reply.
 func ReadEach(ctx context.Context, n int, read func(ctx context.Context, i int) (size int, err error)) error {
-	r := rounds{reads: minReads}
-	for left := rand.Perm(n); len(left) > 0; {
+	left := make([]int, n)
+	for i := range left {
+		left[i] = i
+	}
+	jitter.Shuffle(left)
+
+	for r := (rounds{reads: minReads}); len(left) > 0; {
 		sizes, began := make([]int, min(r.reads, len(left))), time.Now()
 		g, ctx := errgroup.WithContext(ctx)
 		for j, i := range left[:len(sizes)] {

@@ -62,7 +62,8 @@ func TestLargeValuesAfterSmallOnesDoNotFillTheServersQueue(t *testing.T) {
 
 func TestASlowRoundIsFollowedByASmallerOne(t *testing.T) {
 	r := rounds{reads: 256, quickest: roundTrip}
-	if r.adapt(100, time.Second); r.reads != 128 {
+	r.adapt(100, time.Second)
+	if r.reads != 128 {
 		t.Errorf("got %d reads, want 128", r.reads)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -116,6 +117,28 @@ func TestRoleWriter(t *testing.T) {
 	open(t, s.URL(), natskv.BucketConfig{})
 	_, w := open(t, s.URL(), natskv.BucketConfig{}, nats.UserInfo("writer", "p"))
 	exercise(t, w, true)
+}
+
+func TestAUserWhoMayListOnlyOneFilter(t *testing.T) {
+	user := natsperm.User{Buckets: []string{"edge"}, Roles: []natsperm.Role{natsperm.Writer}, InboxPrefix: "_INBOX"}
+	rights := testkit.Value(user.Permissions())
+	const create = "$JS.API.CONSUMER.CREATE.KV_edge."
+	rights.Publish[slices.Index(rights.Publish, create+">")] = create + "*.$KV.edge.route.>"
+	s := natstest.New(t, natstest.Options{Tune: func(o *server.Options) {
+		narrow := &server.Permissions{Publish: &server.SubjectPermission{Allow: rights.Publish}}
+		o.NoAuthUser = "admin"
+		o.Users = []*server.User{
+			{Username: "admin", Password: "p"}, {Username: "writer", Password: "p", Permissions: narrow},
+		}
+	}})
+	open(t, s.URL(), natskv.BucketConfig{})
+	_, w := open(t, s.URL(), natskv.BucketConfig{}, nats.UserInfo("writer", "p"))
+	force(t, planned(t, w, routes(0, 3, "a"), "+3 ~0 -0"), nil)
+
+	p := testkit.Value(w.Plan(t.Context(), nil, routesv1fold.RouteByTenant("acme"), routesv1fold.RouteByTenant("b")))
+	if p.Deleted != 3 {
+		t.Errorf("the plan deletes %d rows, want 3", p.Deleted)
+	}
 }
 
 func TestFenceAndLowerBatchLimit(t *testing.T) {

@@ -109,8 +109,8 @@ func (w *writer) checkNotLost(ctx context.Context, isSuspect func(*Fold) bool) e
 	case info.Created.UnixNano() != created:
 		return f.lostBucketError(false)
 	case info.Last < s.Cursor.Revision() && !info.Mirror: // only the fold can confirm that the answer is current
-		return bucket.NotWritten(fmt.Errorf("bucket %q seems to end at revision %d, and this node is at %d",
-			f.bucket, info.Last, s.Cursor.Revision()))
+		const text = "bucket %q seems to end at revision %d, and this node is at %d; write again in a few seconds"
+		return bucket.NotWritten(fmt.Errorf(text, f.bucket, info.Last, s.Cursor.Revision()))
 	}
 	return nil
 }

@@ -234,9 +234,6 @@ func fleetUsers(t *testing.T) (users []roleUser, entries string) {
 			publish, subscribe, _ := strings.Cut(printedPermissions(t, u.name, u.role, "--domain", u.domain), "subscribe")
 			list := map[bool]*string{true: &publish, false: &subscribe}[j <= len(allow.Publish)]
 			*list = strings.Replace(*list, strconv.Quote(u.without), `"none"`, 1)
-			if u.role == "observer" && strings.HasSuffix(subject, "MSG.GET.KV_BUCKET-fleet") { // earlier releases did not print it
-				u.without = ""
-			}
 			users, entries = append(users, u), entries+fmt.Sprintf("{user: %s, password: p, %ssubscribe%s}\n", u.name, publish, subscribe)
 		}
 	}

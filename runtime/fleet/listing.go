@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/nats-io/nats.go/jetstream"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/typedfold/fold/internal/nats/side"
@@ -33,8 +32,6 @@ type listing struct {
 	// began and reconnects are from the last complete reading.
 	began      time.Time
 	reconnects uint64
-	// byConsumer is true if the user may not read single messages, as with the permissions of earlier releases.
-	byConsumer bool
 }
 
 // prefetch reads the roster in the background, unless it has done so before. The next read reports any failure.
@@ -98,14 +95,13 @@ func (r *roster) list(ctx context.Context, old *listing, info kv.LogInfo) (*list
 		if err := r.begin(ctx, l); err != nil {
 			return nil, err
 		}
-		return l, r.fill(ctx, l)
+		return l, r.addSince(ctx, l, 0)
 	}
-	l.byConsumer = old.byConsumer
 	switch {
 	case time.Since(old.began) > listingLife:
 	case old.info.Last == info.Last && old.info.Messages == info.Messages:
 		return old, nil
-	case !old.byConsumer:
+	default:
 		updated := *old
 		updated.info, updated.messages = info, maps.Clone(old.messages)
 		err := r.addSince(ctx, &updated, old.info.Last)
@@ -113,7 +109,7 @@ func (r *roster) list(ctx context.Context, old *listing, info kv.LogInfo) (*list
 			return &updated, err
 		}
 	}
-	return l, r.fill(ctx, l)
+	return l, r.addSince(ctx, l, 0)
 }
 
 // begin checks that the roster is ours and complete, and prepares its first listing.
@@ -129,36 +125,8 @@ func (r *roster) begin(ctx context.Context, l *listing) error {
 	found, err := r.set.Find(ctx, side.Roster)
 	if err == nil {
 		r.maxBytes.Store(found.Info.Config.MaxBytes)
-		l.byConsumer = !r.readsMessages(ctx)
 	}
 	return cmp.Or(err, complete.Wait())
-}
-
-// readsMessages reports whether the server answers this user's request for a message.
-func (r *roster) readsMessages(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, contactTimeout)
-	defer cancel()
-	err := r.api.Request(ctx, "STREAM.MSG.GET.KV_"+r.Name(), map[string]int{"seq": 1}, &struct{}{})
-	return err == nil || errors.Is(err, jetstream.ErrMsgNotFound)
-}
-
-// fill reads all messages. A consumer lists them a second time if the first listing has fewer than the roster has keys.
-func (r *roster) fill(ctx context.Context, l *listing) error {
-	if !l.byConsumer {
-		return r.addSince(ctx, l, 0)
-	}
-	for range 2 {
-		for e, err := range r.Scan(ctx, kv.AllKeys()) {
-			if err != nil {
-				return err
-			}
-			l.messages[e.Key] = e
-		}
-		if info, err := r.Info(ctx); err != nil || uint64(len(l.messages)) >= info.Subjects {
-			return err
-		}
-	}
-	return nil
 }
 
 // addSince adds the messages after a revision. A key that is written meanwhile moves to the end, so it goes on until the

@@ -166,19 +166,16 @@ func TestAUsersBucketThatReplacesTheRosterIsLeftAlone(t *testing.T) {
 	})
 }
 
-// The second subject is one that the permissions of earlier releases lack.
-func TestAWaitNeedsEitherSingleReadsOrAConsumer(t *testing.T) {
+func TestAWaitNeedsNoConsumer(t *testing.T) {
 	natstest.Virtual(t, func(t *testing.T) {
-		for _, denied := range []string{"$JS.API.CONSUMER.>", "$JS.API.STREAM.MSG.GET.KV_test-fleet"} {
-			w := worldWithout(t, denied)
-			f := w.open(w.connectAs("limited"))
-			a := w.node("a", nodeConfig{})
-			w.expectOf(f.WaitAll, nil, "1 applied")
-			testkit.Must(t, a.Close())
-			w.node("b", nodeConfig{})
-			if r := w.expectOf(f.WaitAll, nil, "1 applied"); r.Applied[0].Name != "b" {
-				t.Errorf("without %s: %+v", denied, r)
-			}
+		w := worldWithout(t, "$JS.API.CONSUMER.>")
+		f := w.open(w.connectAs("limited"))
+		a := w.node("a", nodeConfig{})
+		w.expectOf(f.WaitAll, nil, "1 applied")
+		testkit.Must(t, a.Close())
+		w.node("b", nodeConfig{})
+		if r := w.expectOf(f.WaitAll, nil, "1 applied"); r.Applied[0].Name != "b" {
+			t.Errorf("got %+v, want node b", r.Applied)
 		}
 	})
 }

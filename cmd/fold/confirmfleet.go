@@ -106,7 +106,8 @@ func (x *confirmRun) judge(r ahead.Report) error {
 		return unconfirmable(hint, "%s, and may have later changes than %s: %s",
 			counted(len(r.Missing), "node is missing", "nodes are missing"), x.Path, fit(r.Missing, namesWidth))
 	case len(r.Unfinished) > 0:
-		return unconfirmable(hintCutShort, "the comparison of the nodes was cut short, since %s did not answer",
+		const hint = "if such a node is too old to answer, upgrade it; otherwise " + hintCutShort
+		return unconfirmable(hint, "the comparison of the nodes was cut short, since %s did not answer",
 			fit(r.Unfinished, namesWidth))
 	}
 	return nil

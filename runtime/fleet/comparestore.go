@@ -15,8 +15,8 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// A comparison with a store uses the questions of Verify, which every release answers. But the store takes the place
-// of one node, so it may be stopped. And the comparison goes on through any number of keys in which the store is ahead.
+// A comparison with a store uses the questions of Verify. But the store takes the place of one node, so it may be
+// stopped. And the comparison goes on through any number of keys in which the store is ahead.
 
 // storeComparer compares a store with the nodes.
 type storeComparer struct {
@@ -85,10 +85,7 @@ func (c *storeComparer) readStore() error {
 	if c.own.Own, err = receivedBy(s, layout.ReadReceived); err != nil {
 		return err
 	}
-	if c.own.Passed, err = receivedBy(s, layout.ReadPassed); err != nil {
-		return err
-	}
-	c.own.KnowsGap, err = layout.KnowsGap(s)
+	c.own.Passed, err = receivedBy(s, layout.ReadPassed)
 	return err
 }
 

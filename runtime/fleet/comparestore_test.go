@@ -123,22 +123,6 @@ func TestCompareStoreIgnoresChangesThatTheBucketHas(t *testing.T) {
 	wantPrinted(t, "once the delete is evicted", w.compareStore(stopped).Later, "[{running [route.t.1]}]")
 }
 
-func TestCompareStoreWithAnOlderNode(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, natskv.BucketConfig{})
-	w.fill(5)
-	own := w.node("own", nodeConfig{})
-	old := w.olderNode("old", nodeConfig{})
-	w.evictAll(own, old)
-
-	plant(t, old, kv.Update{Key: routeKey(0), Op: kv.OpDelete})
-	plant(t, own, kv.Update{Key: routeKey(1), Op: kv.OpDelete})
-	wantPrinted(t, "one delete on each", w.compareStore(own), "{[old] [] [{old [route.t.0]}] [] [] []}")
-
-	miss(t, own, 4, 4)
-	wantPrinted(t, "a row that the store has missed", w.compareStore(own).Later, "[{old [route.t.4]}]")
-}
-
 func TestCompareStoreTellsWhichMissingNodesCount(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, natskv.BucketConfig{})

@@ -71,11 +71,9 @@ func pickWitnesses(nodes []Node) []*Node {
 	var first, others []*Node
 	scopes := map[string]bool{}
 	for i := range nodes {
-		switch n := &nodes[i]; {
-		case n.older:
-		case scopes[n.Scope]:
+		if n := &nodes[i]; scopes[n.Scope] {
 			others = append(others, n)
-		default:
+		} else {
 			first, scopes[n.Scope] = append(first, n), true
 		}
 	}

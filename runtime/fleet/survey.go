@@ -17,7 +17,7 @@ const (
 	reasonRendering   = "its tables have the change, but Render has not finished"
 	reasonNoRender    = "Render has not been called since a restart"
 	reasonRetrying    = "Render has failed, and is being retried"
-	reasonOlder       = "runs an older release, which can't confirm keys that are being written"
+	reasonTooOld      = "runs a release that is too old to answer"
 )
 
 // survey asks the nodes whether they serve everything up to the head, and each of the writes. Like round, it returns the
@@ -39,9 +39,6 @@ func (w *waiter) survey(ctx context.Context, in inbox) (*round, error) {
 	}
 	if err == nil {
 		err = w.checkHalted(ctx, nodes)
-	}
-	if err == nil {
-		err = w.decideOlder(ctx, nodes)
 	}
 	if err == nil {
 		err = w.askAboutWrites(ctx, nodes)

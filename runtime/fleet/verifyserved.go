@@ -7,23 +7,12 @@ import (
 
 // Nodes that hold the same records serve different rows only where one of them rejects a value. So the second pass of a
 // comparison takes the rejected keys as one range, with the rows that reads return for them.
-//
-// A node of an older release can't answer that. If it rejects nothing, its answers are known. Otherwise its status names one
-// rejected key, and only that is checked.
 
 // compareServed is the second pass.
 func (c *comparer) compareServed(ctx context.Context) error {
 	all, first := c.nodes, len(c.result.Differences)
-	c.served, c.nodes = true, nil
-	for _, n := range all {
-		if !n.showsServed && (n.Key != "" || slices.Contains(n.Problems, "FoldRejected")) {
-			c.partial, c.result.Partial = append(c.partial, n), append(c.result.Partial, n.Name)
-		} else {
-			c.nodes = append(c.nodes, n)
-		}
-	}
+	c.served = true
 	err := c.checkRejectedKeys(ctx)
-	c.nodes = append(c.nodes, c.partial...)
 	for i := first; i < len(c.result.Differences) && err == nil; i++ {
 		d := &c.result.Differences[i]
 		n := all[slices.IndexFunc(all, func(n Node) bool { return n.Name == d.Nodes[0] })]
@@ -38,26 +27,10 @@ func (c *comparer) checkRejectedKeys(ctx context.Context) error {
 	if len(ranges) > 0 {
 		err = c.list(ctx, func(n Node) uint64 { return sums[n.instance].Sums[0] }, "", "")
 	}
-	for _, n := range c.partial {
-		if err == nil && n.Key != "" && c.wrong < maxDifferences && !slices.Contains(c.suspects, n.Key) {
-			err = c.suspect(ctx, n.Key)
-		}
-	}
 	if err != nil {
 		return err
 	}
 	return c.confirm(ctx)
-}
-
-// knownAnswer returns the answer for an older node that rejects nothing, or nil if n has to be asked.
-func knownAnswer(n Node, q question) *answer {
-	switch {
-	case !q.Served || n.showsServed || q.Kind == askHeld:
-		return nil
-	case q.Kind == askSums:
-		return &answer{Sums: []uint64{0}}
-	}
-	return &answer{}
 }
 
 // servedDifferences returns the nodes that reject the value of a key, and so don't serve the newest row that another node does.
@@ -76,14 +49,7 @@ func (c *comparer) servedDifferences(key string, heldBy func(Node) held) []Diffe
 			rejecting = append(rejecting, n)
 		}
 	}
-	found := differencesFrom(want, key, rejecting, heldBy)
-	if want.Rejected { // the older nodes may have the same last good row
-		return found
-	}
-	older := slices.DeleteFunc(slices.Clone(c.partial), func(n Node) bool {
-		return n.Key != key || n.Applied < want.Revision || c.isReported(key, n)
-	})
-	return append(found, differencesFrom(want, key, older, func(Node) held { return held{} })...)
+	return differencesFrom(want, key, rejecting, heldBy)
 }
 
 func (c *comparer) isReported(key string, n Node) bool {
@@ -92,9 +58,6 @@ func (c *comparer) isReported(key string, n Node) bool {
 
 // rejectionOf returns why a node rejects the value of a key.
 func (c *comparer) rejectionOf(ctx context.Context, n Node, key string) (*RejectReason, error) {
-	if !n.showsServed {
-		return &RejectReason{Code: n.Code}, nil
-	}
 	if !slices.ContainsFunc(c.nodes, func(other Node) bool { return other.instance == n.instance }) { // it has stopped answering
 		return &RejectReason{}, nil
 	}

@@ -28,7 +28,7 @@ func strict() nodeConfig {
 	return nodeConfig{routes: []runtime.TableOption{runtime.WithHooks(runtime.Hooks[ft.RouteKey, *foldtestv1.Route]{Apply: apply})}}
 }
 
-func (w *world) wantDifferences(nodes int, want ...string) *Comparison {
+func (w *world) wantDifferences(nodes int, want ...string) {
 	w.t.Helper()
 	c := w.verifyAll(nodes)
 	var got []string
@@ -38,7 +38,6 @@ func (w *world) wantDifferences(nodes int, want ...string) *Comparison {
 	if !slices.Equal(got, want) {
 		w.t.Errorf("got  %q\nwant %q", got, want)
 	}
-	return c
 }
 
 func TestVerifyComparesWhatIsServed(t *testing.T) {
@@ -54,19 +53,5 @@ func TestVerifyComparesWhatIsServed(t *testing.T) {
 		w.wantDifferences(3, "route.t.a[late] 0 1 &{HOOK no such node}")
 		w.node("lenient", nodeConfig{})
 		w.wantDifferences(4, "route.t.a[late] 0 2 &{HOOK no such node}", "route.t.a[a b] 1 2 &{HOOK no such node}")
-	})
-}
-
-func TestVerifyComparesWhatOlderNodesServe(t *testing.T) {
-	natstest.Virtual(t, func(t *testing.T) {
-		w := newWorld(t, natskv.BucketConfig{})
-		w.put("a", "bad")
-		w.node("new", strict())
-		w.olderNode("old", strict())
-		if c := w.wantDifferences(2); !slices.Equal(c.Partial, []string{"old"}) {
-			t.Errorf("compared in part: %v", c.Partial)
-		}
-		w.olderNode("lenient", nodeConfig{})
-		w.wantDifferences(3, "route.t.a[new] 0 1 &{HOOK no such node}", "route.t.a[old] 0 1 &{HOOK }")
 	})
 }

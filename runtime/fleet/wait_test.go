@@ -126,7 +126,6 @@ func TestWaitSinceChecksEveryWrite(t *testing.T) {
 		_, err = runtime.Fence(w.ctx, w.bucket, "")
 		testkit.Must(t, err)
 		expect(mark, nil, 1)
-		expect(mark[:strings.LastIndex(string(mark), "@")], nil, 1) // an older build's
 		w.putRaw("route.t.b", "\xff")
 		w.put("c", "1")
 		if r := expect(mark, ErrNotServed, 3); r.Rejected[0].Key != "route.t.b" {
@@ -136,7 +135,7 @@ func TestWaitSinceChecksEveryWrite(t *testing.T) {
 		if r := expect(mark, ErrSuperseded, 3); len(r.Applied) != 1 || len(r.Superseded) != 1 {
 			t.Errorf("report: %+v", r)
 		}
-		for _, bad := range []Mark{"", "1", "1@", "-1@1", mark + "x", mark + "@1"} {
+		for _, bad := range []Mark{"", "1", "1@", "1@1", "-1@1", mark + "x", mark + "@1"} {
 			if _, err := w.WaitSince(w.ctx, bad); err == nil || !strings.Contains(err.Error(), "not a mark") {
 				t.Errorf("mark %q: %v", bad, err)
 			}

@@ -63,12 +63,11 @@ type question struct {
 	Kind   string   `json:"kind"`
 	Writes []write  `json:"writes,omitempty"`
 	Keys   []string `json:"keys,omitempty"`
-	// Head asks about everything up to it. An older release ignores it, and answers without OnHead.
+	// Head asks about everything up to it.
 	Head *settle.Head `json:"head,omitempty"`
-	// Render makes the answer about Head or Writes cover the functions of Render. An older release ignores it.
+	// Render makes the answer about Head or Writes cover the functions of Render.
 	Render bool `json:"render,omitempty"`
-	// FromRender means that a function of Render asks, so the answer skips those that are waiting for the fleet. An
-	// older release ignores it.
+	// FromRender means that a function of Render asks, so the answer skips those that are waiting for the fleet.
 	FromRender bool `json:"from_render,omitempty"`
 	// Page is the number of a page of receipts.
 	Page uint64 `json:"page,omitempty"`
@@ -78,13 +77,12 @@ type question struct {
 	From string `json:"from,omitempty"`
 	To   string `json:"to,omitempty"`
 	// Served asks about the rows that reads return, in place of the newest records. A scan then covers only the rejected keys.
-	// An older release ignores it.
 	Served bool `json:"served,omitempty"`
-	// Coverage adds that to the answer about Head. An older release ignores it.
+	// Coverage adds that to the answer about Head.
 	Coverage bool `json:"coverage,omitempty"`
 	// Checked is the scope that a permit for the log at Head was checked for.
 	Checked string `json:"checked,omitempty"`
-	// MaxBytes is the size of the largest message on the asker's connection, or 0 from an older release.
+	// MaxBytes is the size of the largest message on the asker's connection, or 0 if that is unknown.
 	MaxBytes int `json:"max_bytes,omitempty"`
 }
 
@@ -106,7 +104,7 @@ type answer struct {
 	Mirror *mirror `json:"mirror,omitempty"`
 	// Coverage is set if the question asks for it.
 	Coverage *coverage `json:"coverage,omitempty"`
-	// Account comes with it if the node waits for a permit. An older release leaves it out.
+	// Account comes with it if the node waits for a permit.
 	Account *shares.Account `json:"account,omitempty"`
 	// Overlaps means that the process is about to replace another of its name.
 	Overlaps bool `json:"overlaps,omitempty"`

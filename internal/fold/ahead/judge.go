@@ -20,14 +20,12 @@ type Key struct {
 	Ours, Theirs uint64
 	// Cursor is the store's. A peer keeps the rows that it has received after that.
 	Cursor uint64
-	// Own is what the store has certainly received. KnowsGap is false if its release did not record where the updates
-	// that it has missed begin, so that Own vouches for none of the earlier ones.
-	Own      layout.Received
-	KnowsGap bool
+	// Own is what the store has certainly received.
+	Own layout.Received
 	// Passed is what the store has received or skipped, as layout.ReadPassed returns it.
 	Passed layout.Received
-	// Peer is what the peer has received or skipped. It is nil if the peer's release does not report that.
-	Peer *layout.Received
+	// Peer is what the peer has received or skipped.
+	Peer layout.Received
 }
 
 // Judge returns the verdict for a key. Stores keep no delete markers, but one that has received a row and lacks it
@@ -48,8 +46,6 @@ func Judge(k Key) Verdict {
 
 func judgeOnlyOurs(k Key) Verdict {
 	switch {
-	case k.Peer == nil:
-		return Unsure
 	case k.Peer.Has(k.Ours):
 		return Later
 	case k.Ours > k.Peer.Settled, k.Own.Has(k.Ours), k.Passed.Has(k.Ours):
@@ -64,8 +60,6 @@ func judgeOnlyTheirs(k Key) Verdict {
 		return NotLater
 	case k.Passed.Has(k.Theirs):
 		return Unsure // the store has most likely deleted the row, and the peer's value is outdated in any case
-	case k.Peer == nil && !k.KnowsGap:
-		return Unsure // otherwise one delete would bar the node that has applied it, and only that one
 	}
 	return Later
 }

@@ -31,15 +31,10 @@ func TestJudge(t *testing.T) {
 		"the peer has not come to the row":      {staler, behind, 120, 0, NotLater},
 		"the peer has just settled the row":     {staler, gapped, 140, 0, Unsure},
 		"both may have missed the row":          {staler, further, 140, 0, Unsure},
-		"an older peer lacks the row":           {staler, nil, 50, 0, Unsure},
-		"an older peer has a new row":           {staler, nil, 0, 110, Later},
-		"an older peer has a deleted row":       {further, nil, 0, 50, NotLater},
-		"older nodes differ in a row":           {vague, nil, 0, 50, Unsure},
-		"older nodes differ in a value":         {vague, nil, 50, 110, Later},
 		"a store without a record lacks a row":  {vague, further, 0, 50, Later},
 		"a peer without a record lacks the row": {further, vague, 50, 0, NotLater},
 	} {
-		k := Key{Ours: c.ours, Theirs: c.theirs, Cursor: 200, Own: *c.own, KnowsGap: c.own != vague, Peer: c.peer}
+		k := Key{Ours: c.ours, Theirs: c.theirs, Cursor: 200, Own: *c.own, Peer: *c.peer}
 		if got := Judge(k); got != c.want {
 			t.Errorf("%s: got the verdict %d, want %d", name, got, c.want)
 		}
@@ -49,10 +44,10 @@ func TestJudge(t *testing.T) {
 func TestJudgeABusyStore(t *testing.T) {
 	// The store had stopped at 130, when it was settled only up to 20. The peer had stopped at 100.
 	busy := Key{
-		Cursor: 200, KnowsGap: true,
+		Cursor: 200,
 		Own:    layout.Received{Settled: 200, CompleteTo: 20, MissedTo: 150},
 		Passed: layout.Received{Settled: 200, CompleteTo: 130, MissedTo: 150},
-		Peer:   &layout.Received{Settled: 200, CompleteTo: 100, MissedTo: 150},
+		Peer:   layout.Received{Settled: 200, CompleteTo: 100, MissedTo: 150},
 	}
 
 	for name, c := range map[string]struct {

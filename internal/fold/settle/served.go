@@ -69,13 +69,6 @@ func Serves(h Head, n Node) protocol.Serving {
 	return protocol.ServingYes
 }
 
-// ShowsKey is for a node that knows no settled revision, and whose cursor has passed the head. Its watch may have skipped
-// a write, but only of a key that was written again after the head. ShowsKey reports whether such a key is in order. held
-// is the revision that the node has for it, and later its answer about a write of the key after the head.
-func ShowsKey(head, held uint64, later protocol.Serving) bool {
-	return held > head || later == protocol.ServingYes || later == protocol.ServingRejected || later == protocol.ServingNever
-}
-
 // Followed reports whether a majority of a log's replicas has followed its leader at some time after a call began. No other
 // leader can have acknowledged a write before that call.
 //

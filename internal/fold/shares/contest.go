@@ -116,7 +116,7 @@ func (d Division) Judge(source Node, keys []Contested, peers []Node, served [][]
 		c.Rivals = append(c.Rivals, n)
 
 		hasAll := n.Applied >= source.Applied && n.Scope.Covers(source.Scope) && !t.lacksRow
-		mayNameSource := n.Older || n.Rejected > t.rejected // for keys that only it rejects
+		mayNameSource := n.Rejected > t.rejected // for keys that only it rejects
 		if c.Better == nil && hasAll && !mayNameSource && d.HasShare(n) {
 			c.Better = &n
 		}

@@ -47,7 +47,6 @@ func TestOnlyARivalThatHasEverythingIsBetter(t *testing.T) {
 		"narrower":           {waiting("n", "a,b", 9, rejects(2)), 2, false},
 		"in memory":          {waiting("n", "", 9, rejects(2), inMemory), 2, false},
 		"lacks a row":        {waiting("n", "", 9, rejects(2)), 0, false},
-		"an earlier release": {waiting("n", "", 9, rejects(2), func(n *Node) { n.Older = true }), 2, false},
 		"rejects other keys": {waiting("n", "", 9, rejects(3)), 2, false},
 	} {
 		served := [][]Served{

@@ -40,9 +40,6 @@ type Node struct {
 	Log     int64
 	Applied uint64
 	AtSite  bool
-	// Older is true if the node waits, and runs a release that gives no Account. The fields that it can't be asked
-	// for are then zero.
-	Older bool
 	Account
 }
 

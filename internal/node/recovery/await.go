@@ -87,7 +87,7 @@ func (r *run) await(ctx context.Context) error {
 			return &BehindError{Nodes: shares.Names(left), Permitted: r.result.Permitted}
 		case time.Since(began) > heldTime && !wasHeld:
 			wasHeld = true
-			if err := r.findHeld(ctx, s, left); err != nil {
+			if err := r.findHeld(ctx, left); err != nil {
 				return err
 			}
 		}
@@ -148,7 +148,7 @@ func (r *run) waitsWithoutPermit(n shares.Node) error {
 }
 
 // findHeld ends the run if a node ignores the permit.
-func (r *run) findHeld(ctx context.Context, s shares.Survey, left []shares.Node) error {
+func (r *run) findHeld(ctx context.Context, left []shares.Node) error {
 	isWaiting := func(n shares.Node) bool { return n.State == shares.Waits }
 	if !r.result.Permitted || !slices.ContainsFunc(left, isWaiting) || r.permit.Checked == "" {
 		return nil
@@ -161,12 +161,6 @@ func (r *run) findHeld(ctx context.Context, s shares.Survey, left []shares.Node)
 	holds, err := r.nodes.HeldBack(ctx, ahead.Permit{Log: r.permit.Log, Revision: r.permit.Revision, Checked: checked})
 	if err != nil || len(holds.Held) == 0 {
 		return err
-	}
-	for _, n := range shares.Divide(s, r.division.Progress).Owners() {
-		isHeld := func(f ahead.Finding) bool { return f.Node == n.Name }
-		if n.Older && n.Name != r.own.Name && slices.ContainsFunc(holds.Held, isHeld) {
-			return r.elsewhere(n, "it differs from the bucket, and the permit is for other scopes")
-		}
 	}
 	return r.refuse(held(holds.Held))
 }

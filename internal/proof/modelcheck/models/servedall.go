@@ -41,9 +41,6 @@ type allState struct {
 	asked  bool
 	head   settle.Head
 	atHead [2]allMessage
-	// A node of an older release is asked about the keys that were written after its cursor was seen past the head.
-	listed bool
-	later  [2]bool
 	result protocol.Serving
 	shown  bool // at the time of the result
 }
@@ -51,9 +48,7 @@ type allState struct {
 func (s allState) encode(out []byte) []byte { return fmt.Append(out, s) }
 
 type allWorld struct {
-	older bool
-	node  func(*allState, *settle.Head, *settle.Node)
-	later func(*allState)
+	node func(*allState, *settle.Head, *settle.Node)
 }
 
 func (w allWorld) next(was allState, step string) (allState, bool) {
@@ -65,10 +60,10 @@ func (w allWorld) next(was allState, step string) (allState, bool) {
 			s.clock, s.last, s.backup = s.clock+1, s.last+1, s.keys
 			s.keys[step[4]-'a'] = allMessage{s.last, s.clock, step == "bad a"}
 		}
-	case step == "re-create" && !s.asked && !s.changed && !w.older: // the watch does not notice at once
+	case step == "re-create" && !s.asked && !s.changed: // the watch does not notice at once
 		s.clock++
 		s.log, s.last, s.keys, s.changed, s.stale = s.clock, 0, [2]allMessage{}, true, true
-	case step == "rewind" && !s.asked && !s.changed && !w.older && s.last > 0:
+	case step == "rewind" && !s.asked && !s.changed && s.last > 0:
 		s.rewind()
 	case step == "open" && !s.stale:
 		s.watching = true
@@ -76,8 +71,6 @@ func (w allWorld) next(was allState, step string) (allState, bool) {
 		s.follow()
 	case step == "read the head" && !s.asked:
 		s.readHead()
-	case step == "answer" && s.asked && w.older:
-		w.askOlder(&s)
 	case step == "answer" && s.asked:
 		w.answer(&s)
 	}
@@ -140,38 +133,9 @@ func (w allWorld) answer(s *allState) {
 	}
 }
 
-// askOlder takes one step: it lists the keys, asks about them, or decides.
-func (w allWorld) askOlder(s *allState) {
-	switch {
-	case uint64(s.cursor) < s.head.Revision:
-	case !s.listed:
-		s.listed = true
-		for i, m := range s.keys {
-			s.later[i] = uint64(m.revision) > s.head.Revision
-		}
-		if w.later != nil {
-			w.later(s)
-		}
-	case s.later != [2]bool{}:
-		for i, m := range s.keys {
-			held := protocol.Holding{Follows: true, Cursor: uint64(s.cursor), Revision: uint64(s.rows[i].revision)}
-			answer := protocol.Serves(protocol.Write{Revision: uint64(m.revision)}, held)
-			s.later[i] = s.later[i] && !settle.ShowsKey(s.head.Revision, held.Revision, answer)
-		}
-	case s.rows[0].bad:
-		s.result, s.shown = protocol.ServingRejected, s.shows()
-	default:
-		s.result, s.shown = protocol.ServingYes, s.shows()
-	}
-}
-
 func (w allWorld) model() modelcheck.Model[allState, string] {
-	name := "served/everything"
-	if w.older {
-		name += ", older node"
-	}
 	return modelcheck.Model[allState, string]{
-		Name: name, Init: []allState{{watching: true}}, Next: w.next, Encode: allState.encode,
+		Name: "served/everything", Init: []allState{{watching: true}}, Next: w.next, Encode: allState.encode,
 		Actions: func(_ allState, out []string) []string {
 			return append(out, "put a", "put b", "bad a", "re-create", "rewind", "open", "follow", "read the head", "answer")
 		},
@@ -307,7 +271,6 @@ func gapModel(forge func(seen *settle.Receipt, ownFollows *bool)) modelcheck.Mod
 func servedAllModels() []modelcheck.Case {
 	return []modelcheck.Case{
 		modelcheck.CaseOf(allWorld{}.model(), modelcheck.Options{}),
-		modelcheck.CaseOf(allWorld{older: true}.model(), modelcheck.Options{}),
 		modelcheck.CaseOf(contactModel(0), modelcheck.Options{}),
 		modelcheck.CaseOf(gapModel(func(*settle.Receipt, *bool) {}), modelcheck.Options{}),
 	}
@@ -320,13 +283,11 @@ func servedAllMutations() []modelcheck.Mutation {
 	gaps := func(name, property string, forge func(*settle.Receipt, *bool)) modelcheck.Mutation {
 		return modelcheck.MutationOf("served/"+name, gapModel(forge), modelcheck.Options{}, property, 12)
 	}
-	unlisted := allWorld{older: true, later: func(s *allState) { s.later = [2]bool{} }}
 	return []modelcheck.Mutation{
 		node("the cursor is taken for the settled revision", func(s *allState, _ *settle.Head, n *settle.Node) { n.Settled = uint64(s.cursor) }),
 		node("rejections before the head are left out", func(_ *allState, _ *settle.Head, n *settle.Node) { n.Rejects = false }),
 		node("the head's log is not compared", func(_ *allState, h *settle.Head, n *settle.Node) { n.Log = h.Log }),
 		node("a node without a watch is trusted", func(_ *allState, _ *settle.Head, n *settle.Node) { n.Watching = true }),
-		modelcheck.MutationOf("served/an older node's cursor is enough", unlisted.model(), modelcheck.Options{}, allShown, 12),
 		modelcheck.MutationOf("served/a contact before the call counts", contactModel(1), modelcheck.Options{}, contactCovers, 12),
 		gaps("every gap is superseded", gapOwn, func(seen *settle.Receipt, ownFollows *bool) { *seen, *ownFollows = settle.NotReceived, false }),
 		gaps("the nodes are not asked about gaps", gapUser, func(seen *settle.Receipt, _ *bool) { *seen = settle.NotReceived }),

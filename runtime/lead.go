@@ -78,7 +78,7 @@ func (f *Fold) newCandidate(name string, ttl time.Duration) *candidate {
 	c := &candidate{f: f}
 	c.Candidate = owners.Candidate{
 		Name: name, TTL: ttl, Cursor: func() uint64 { return f.follower.Status().Cursor.Revision() }, Applied: c.applied,
-		Tasks: task.Of(f), Wakers: &f.leaders.wakers, Role: f.roles.Campaign(name), Log: f.sink.log,
+		Tasks: task.Of(f), Role: f.roles.Campaign(name), Log: f.sink.log,
 	}
 	if name != "" {
 		c.Log = c.Log.With("election", name)
@@ -358,8 +358,6 @@ func (l *leader) stepDownIfUnfit(t *elect.Term) {
 
 // leaders has a fold's running calls of Lead, Elect and Reconcile.
 type leaders struct {
-	wakers owners.Wakers
-
 	mu      sync.Mutex
 	running map[*leader]bool
 	closed  error

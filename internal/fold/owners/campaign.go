@@ -93,8 +93,8 @@ func (e *election) Claim(ctx context.Context, token string, after uint64) error 
 	return nil
 }
 
-// hasSessions reports whether the heartbeat bucket has other keys than those of elections. It counts the keys first, since the
-// role leader of earlier releases can't list them.
+// hasSessions reports whether the heartbeat bucket has other keys than those of elections. It counts the keys first,
+// since a listing needs a consumer.
 func hasSessions(ctx context.Context, beats kv.Bucket) (bool, error) {
 	info, err := beats.Info(ctx)
 	if err != nil {
@@ -105,13 +105,6 @@ func hasSessions(ctx context.Context, beats kv.Bucket) (bool, error) {
 		return false, err
 	}
 	keys, err := oldestKeys(ctx, beats)
-	if denied(err) {
-		return false, &kv.UnsupportedError{
-			Op: "campaign", Setting: "owner",
-			Detail: fmt.Sprintf("bucket %q has heartbeats of sessions or of Elect, and this user may not list them to see which", beats.Name()),
-			Advice: "print the permissions of the role leader again; if the bucket has sessions, a leader would lock those out, so call Elect",
-		}
-	}
 	return slices.ContainsFunc(keys, func(u kv.Update) bool { return u.Key != leaderKey && !strings.HasPrefix(u.Key, namedPrefix) }), err
 }
 

@@ -29,7 +29,6 @@ type Candidate struct {
 	// Applied waits until the fold has applied a revision. If ctx ends first, its error describes the fold's state.
 	Applied func(ctx context.Context, revision uint64) error
 	Tasks   *task.Group
-	Wakers  *Wakers
 	Role    *CampaignRole
 	Log     *slog.Logger
 }
@@ -40,7 +39,7 @@ func Permanent(err error) bool { return permanent(err) }
 // Campaign runs elect.Campaign. It reports the failures of the campaign and of the term to Tasks.
 func (c *Candidate) Campaign(ctx context.Context) (*elect.Term, error) {
 	r := &campaign{Candidate: c, reads: c.Tasks.Failures.Reporter(failure.Heartbeats), writes: c.Tasks.Failures.Reporter(failure.Heartbeats)}
-	w := &waker{all: c.Wakers, beats: heartbeats{of: c.Bucket}}
+	w := &waker{beats: heartbeats{of: c.Bucket}}
 	beats := heartbeats{of: c.Bucket, create: true}
 	if c.Name == "" {
 		r.Target = &election{bucket: c.Bucket, beats: beats}

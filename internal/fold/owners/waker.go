@@ -3,7 +3,6 @@ package owners
 import (
 	"context"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/typedfold/fold/internal/sys/backoff"
@@ -19,15 +18,8 @@ const (
 	recountEvery = time.Minute
 )
 
-// Wakers is what the wakers of a node share. The zero value is ready.
-type Wakers struct {
-	// denied is set once a watch was denied, as it is with the role leader of earlier releases. The server logs each denial.
-	denied atomic.Bool
-}
-
 // waker watches an election's key, and wakes a candidate when the leader resigns. The candidate also polls, so a failure costs only time.
 type waker struct {
-	all       *Wakers
 	beats     heartbeats
 	prefix    string // of the key
 	claimTime time.Duration
@@ -44,10 +36,10 @@ func (w *waker) start(ctx context.Context) <-chan struct{} {
 }
 
 func (w *waker) run(ctx context.Context) {
-	for failures := 0; ctx.Err() == nil && !w.all.denied.Load(); failures++ {
+	for failures := 0; ctx.Err() == nil; failures++ {
 		began := time.Now()
 		if denied(w.beats.do(ctx, func(b kv.Bucket) error { return w.watch(ctx, b) })) {
-			w.all.denied.Store(true)
+			return // the server logs each denial
 		}
 		if time.Since(began) > time.Minute {
 			failures = 0

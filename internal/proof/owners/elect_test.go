@@ -4,9 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"slices"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -186,48 +184,28 @@ func TestRolesOfCandidates(t *testing.T) {
 	testkit.Long(t)
 	t.Parallel()
 	users := "{user: admin, password: p}\n"
-	for name, role := range map[string]natsperm.Role{"session": natsperm.Session, "leader": natsperm.Leader, "earlier": natsperm.Leader} {
+	for name, role := range map[string]natsperm.Role{"session": natsperm.Session, "leader": natsperm.Leader} {
 		allow := testkit.Value(natsperm.User{Buckets: []string{"control"}, Roles: []natsperm.Role{natsperm.Writer, role}, InboxPrefix: "_INBOX"}.Permissions())
-		allow.Publish = slices.DeleteFunc(allow.Publish, func(subject string) bool {
-			return name == "earlier" && strings.Contains(subject, "-owners.") && strings.HasSuffix(subject, ">")
-		})
 		users += fmt.Sprintf("{user: %s, password: p, permissions: %s}\n", name, strings.ReplaceAll(string(testkit.Value(json.Marshal(allow))), `\u003e`, ">"))
 	}
 	p := natstest.NewProcess(t, natstest.Newest, "authorization {users: [\n"+users+"]}")
 	admin := openBucket(t, p.URL(), "control", natskv.BucketConfig{}, nats.UserInfo("admin", "p"))
 	start := func(user string) *node {
-		var denials atomic.Int32
 		nc := testkit.Value(p.Connect(nats.UserInfo(user, "p"), nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) {
-			if user != "earlier" || denials.Add(1) > 2 { // one watch is created and deleted
-				t.Errorf("user %s: %v", user, err)
-			}
+			t.Errorf("user %s: %v", user, err)
 		})))
 		t.Cleanup(nc.Close)
 		return startNode(t, testkit.Value(natskv.Bind(testkit.Context(t), testkit.Value(jetstream.New(nc)), "control", natskv.BucketConfig{})))
 	}
 	start("session").contend("other", ttl, nil).wantWin(testkit.Patience)
-	_, err := start("earlier").Campaign(testkit.Context(t), ttl)
-	wantRefusal(t, err, "owner")
-	if hint := runtime.Hint(err); !strings.Contains(hint, "role leader") {
-		t.Errorf("the hint does not name the permissions: %s", hint)
-	}
 	leader := start("leader")
-	var current *contender
 	for _, name := range []string{"job", ""} { // the first fence comes after named elections
 		first := leader.contend(name, longTTL, nil)
 		first.wantWin(testkit.Patience)
 		awaitWatches(t, admin, 0)
-		current = leader.contend(name, longTTL, nil)
+		next := leader.contend(name, longTTL, nil)
 		awaitWatches(t, admin, 1)
 		first.stop()
-		current.wantWin(beforeAPoll)
-	}
-	earlier := start("earlier")
-	for range 2 {
-		next := earlier.contend("", ttl, nil)
-		next.wantNoWin(time.Second)
-		current.stop()
-		next.wantWin(testkit.Patience)
-		current = next
+		next.wantWin(beforeAPoll)
 	}
 }

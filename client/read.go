@@ -147,10 +147,7 @@ func (r *readState) once(ctx context.Context) (err error) {
 			return err
 		}
 		if r.count == count && !r.waitsForTime() {
-			if at := stream.Msg().previous; at != 0 || next != r.o.SeqNum { // older servers send no time
-				r.previous = at
-			}
-			r.begun, r.o.SeqNum = true, next
+			r.begun, r.o.SeqNum, r.previous = true, next, stream.Msg().previous
 		}
 	}
 	return stream.Err()

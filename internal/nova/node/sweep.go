@@ -83,9 +83,6 @@ type sweeper struct {
 	logs   *jslog.Client // repeats no request, so that a stream without a quorum does not hold up the others
 	prefix string        // of JetStream's API
 	every  time.Duration
-	// settle is how long a stream with MaxBytes is left to its leader after a write. A leader of an earlier release
-	// removes too much if frames go while it counts them.
-	settle time.Duration
 	peers  peers
 
 	streams map[nova.Addr]*swept
@@ -97,13 +94,11 @@ type sweeper struct {
 type swept struct {
 	retained
 	notBefore   time.Time // of the next visit; a listing clears it
-	settled     time.Time // see sweeper.settle
 	unavailable bool      // it had no leader in JetStream, so a visit would only hold up the others
 }
 
 func (n *Node) startSweeper(logs *jslog.Client, prefix string) error {
 	w := &sweeper{n: n, logs: logs, prefix: prefix, every: n.o.RetainEvery, peers: peers{nodes: map[string]peer{}}}
-	w.settle = 2 * w.every
 
 	sub, err := n.nc.Subscribe(subjectAlive, func(m *nats.Msg) {
 		if node, group, _ := strings.Cut(string(m.Data), " "); node != n.id {
@@ -168,7 +163,7 @@ func (w *sweeper) round() {
 
 	began := time.Now()
 	for _, s := range w.streams {
-		if s.unavailable || began.Before(s.notBefore) || began.Before(s.settled) || !s.due(w.n.o.Now) {
+		if s.unavailable || began.Before(s.notBefore) || !s.due(w.n.o.Now) {
 			continue
 		}
 		until(w.n.done, sweepTimeout, func(ctx context.Context) { w.visit(ctx, s) })
@@ -206,13 +201,12 @@ func (w *sweeper) list(ctx context.Context) {
 		s := new(swept)
 		if known := w.streams[u.Addr]; known != nil {
 			s.retained = known.retained
-			s.settled = known.settled
 			s.unavailable = known.unavailable
 		}
 
 		switch {
 		case !u.Unavailable:
-			w.observe(s, u)
+			s.observe(u)
 		case !s.unavailable: // probably an election, which ends soon
 			pause = min(pause, retryRounds*w.every)
 		}
@@ -222,16 +216,6 @@ func (w *sweeper) list(ctx context.Context) {
 	w.streams = streams
 	w.failing = false
 	w.listAt = time.Now().Add(pause - w.every/2) // between two ticks
-}
-
-// observe takes a stream's newer Usage, and reports whether the stream was written since the last.
-func (w *sweeper) observe(s *swept, u jslog.Usage) (written bool) {
-	written = u.LastSeq != s.usage.LastSeq
-	if written && u.Retention.MaxBytes > 0 {
-		s.settled = time.Now().Add(w.settle)
-	}
-	s.observe(u)
-	return written
 }
 
 func (w *sweeper) retryAt(err error) time.Time {
@@ -262,7 +246,9 @@ func (w *sweeper) retain(ctx context.Context, s *swept) error {
 		return err
 	}
 
-	if written := w.observe(s, u); written { // so it has a leader, which applies the retention
+	written := u.LastSeq != s.usage.LastSeq
+	s.observe(u)
+	if written { // so it has a leader, which applies the retention
 		s.notBefore = w.listAt
 		return nil
 	}

@@ -180,20 +180,6 @@ func TestMaxBytesRemainIfTwoNodesApplyIt(t *testing.T) {
 	}
 }
 
-func TestSweepLeavesMaxBytesToARecentLeader(t *testing.T) {
-	srv := natstest.New(t)
-	abandoned(t, srv, Retention{MaxBytes: 25_000})
-	w, round := manualSweeper(t, srv, nil)
-	w.settle = time.Hour
-
-	for range 2 {
-		w.listAt = time.Time{}
-		if sent := round(); sent != 1 {
-			t.Errorf("a round sent %d requests, want only the listing", sent)
-		}
-	}
-}
-
 func TestIdleLeaderHasNothingDue(t *testing.T) {
 	ctx := testkit.Context(t)
 	srv := natstest.New(t)

@@ -25,10 +25,11 @@ import (
 const (
 	// SendWithin is how long after asking for the record a writer may send unchecked writes.
 	SendWithin = 2 * time.Second
-	// OlderSendWithin is the same for earlier releases of this library.
-	OlderSendWithin = 5 * time.Second
+	// arrivesWithin is the delay of an unchecked write that docs/guides/fences.md allows for. At a site, it must also
+	// cover kvstream.OriginContact.
+	arrivesWithin = 4 * time.Second
 	// FenceSettles is the age of the first record at which unchecked writes have arrived.
-	FenceSettles = OlderSendWithin + time.Second
+	FenceSettles = SendWithin + arrivesWithin
 )
 
 // MaySend reports whether a writer may send an unchecked write. age counts from the start of the read that found no record.

@@ -17,7 +17,6 @@ import (
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	runtime "github.com/typedfold/fold/runtime"
-	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
@@ -48,17 +47,6 @@ var tokenlessWrites = map[string]tokenlessWrite{
 func lastRow(t *testing.T, js jetstream.JetStream) uint64 {
 	stream := testkit.Value(js.Stream(testkit.Context(t), "KV_control"))
 	return testkit.Value(stream.GetLastMsgForSubject(testkit.Context(t), "$KV.control.policy.>")).Sequence
-}
-
-// writeAsOlderRelease writes unchecked for as long as earlier releases do after they have found no record.
-func writeAsOlderRelease(t *testing.T, b *natskv.Bucket) {
-	pace := time.NewTicker(20 * time.Millisecond)
-	defer pace.Stop()
-	for began := time.Now(); time.Since(began) < bucket.OlderSendWithin; <-pace.C {
-		if _, err := b.Put(testkit.Context(t), "policy.older", nil, kv.PutOptions{}); err != nil {
-			t.Error(err)
-		}
-	}
 }
 
 func TestFirstFenceHoldsWhenItReturns(t *testing.T) {
@@ -94,7 +82,6 @@ func TestFirstFenceHoldsWhenItReturns(t *testing.T) {
 					testkit.Must(t, write(testkit.Context(t), b, w, kind))
 					writers.Go(func() { writeUntilFencedOut(t, b, w, kind, write) })
 				}
-				writers.Go(func() { writeAsOlderRelease(t, b) })
 				holdsAbove := fence(t, b)
 				writers.Wait()
 				if last := lastRow(t, s.jetStream()); last > holdsAbove {

@@ -33,8 +33,8 @@ type ffState struct {
 
 type ffWorld struct {
 	name string
-	// older is a writer of an earlier release. checked is one on a slow link.
-	older, checked bool
+	// checked is a writer on a slow link.
+	checked bool
 	// The mutations.
 	forgeRecord   func(*bucket.FenceRecord)
 	forgeAge      func(*time.Duration)
@@ -49,18 +49,12 @@ func (w ffWorld) maySend(s ffState) bool {
 	if w.forgeAge != nil {
 		w.forgeAge(&age)
 	}
-	if w.older {
-		return age < bucket.OlderSendWithin
-	}
 	return w.checked || bucket.MaySend(age)
 }
 
 // mustArrive reports whether the write in flight arrives before the next second.
 func (w ffWorld) mustArrive(s ffState) bool {
-	limit := 4 * time.Second
-	if w.older {
-		limit = time.Second
-	}
+	const limit = 4 * time.Second
 	return s.inFlight && !w.checked && ffSeconds(s.flightAge) >= limit
 }
 
@@ -116,7 +110,7 @@ func (w ffWorld) model() modelcheck.Model[ffState, string] {
 }
 
 func firstFenceModels() (all []modelcheck.Case) {
-	for _, w := range []ffWorld{{name: "quick link"}, {name: "slow link", checked: true}, {name: "older writer", older: true}} {
+	for _, w := range []ffWorld{{name: "quick link"}, {name: "slow link", checked: true}} {
 		all = append(all, modelcheck.CaseOf(w.model(), modelcheck.Options{}))
 	}
 	return all
@@ -125,7 +119,7 @@ func firstFenceModels() (all []modelcheck.Case) {
 func firstFenceMutations() (all []modelcheck.Mutation) {
 	for _, w := range []ffWorld{
 		{name: "a fence does not wait", forgeRecord: func(r *bucket.FenceRecord) { r.Settled = true }},
-		{name: "a fence waits only for this release", older: true, forgeRecord: func(r *bucket.FenceRecord) { r.Age += time.Second }},
+		{name: "a fence waits a second less", forgeRecord: func(r *bucket.FenceRecord) { r.Age += time.Second }},
 		{name: "a second record does not wait for the first", alwaysSettled: true},
 		{name: "a writer relies on its read for a second longer", forgeAge: func(age *time.Duration) { *age -= time.Second }},
 		{name: "a write on a slow link is not checked", checked: true, checkIgnored: true},

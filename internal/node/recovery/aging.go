@@ -81,7 +81,7 @@ func (r *run) checkAging(ctx context.Context, s shares.Survey) error {
 			return err
 		}
 		if time.Since(began) > mendTime {
-			return r.refuse(agedOut(lacking, key, s.Log))
+			return refuse(agedOut(lacking, key, s.Log))
 		}
 		if err := backoff.Sleep(ctx, time.Second); err != nil {
 			return err

@@ -52,13 +52,13 @@ type arrivals struct {
 }
 
 // await waits until the running nodes follow the bucket.
-func (r *run) await(ctx context.Context) error {
+func (r *run) await(ctx context.Context, v view) error {
 	if r.result.Permitted && !r.DryRun {
 		_ = r.nodes.AnnouncePermit(ctx) // the nodes look for it by themselves too
 	}
 
 	a := arrivals{running: map[string]bool{}, arrived: map[string]bool{}, asked: map[string]bool{}}
-	for _, n := range r.division.Nodes {
+	for _, n := range v.Nodes {
 		a.running[n.Name] = a.running[n.Name] || n.State != shares.Missing
 	}
 
@@ -68,12 +68,12 @@ func (r *run) await(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if !s.Log.Created.Equal(r.division.Log.Created) {
-			return r.refuse(changed("the bucket was re-created or restored again"))
+		if err := checkNotLostAgain(s.Log, v.Log, 0); err != nil { // after a restore, the nodes wait again
+			return err
 		}
-		s.Permitted = r.division.Permitted
+		s.Permitted = v.Permitted
 
-		if err := r.findLate(ctx, shares.Divide(s, r.division.Progress), &a); err != nil {
+		if err := r.findLate(ctx, shares.Divide(s, v.Progress), &a); err != nil {
 			return err
 		}
 		left := r.left(s, &a)
@@ -106,7 +106,7 @@ func (r *run) left(s shares.Survey, a *arrivals) []shares.Node {
 		a.running[n.Name] = a.running[n.Name] || n.State != shares.Missing
 		a.arrived[n.Instance] = n.State == shares.Follows || (a.arrived[n.Instance] && n.State != shares.Waits)
 
-		isInvolved := r.waited[n.Name] || n.Name == r.own.Name
+		isInvolved := r.waited[n.Name] || n.Name == r.Status.Fleet.Name
 		return a.running[n.Name] && !a.arrived[n.Instance] && (n.State != shares.Stopped || isInvolved)
 	})
 
@@ -134,17 +134,17 @@ func (r *run) findLate(ctx context.Context, d shares.Division, a *arrivals) erro
 		a.asked[n.Instance] = true
 		claim := shares.Claim{Node: n, Others: d.Others(n)}
 		if key, _ := r.nodes.Unwritten(ctx, claim, d.Log.Created.UnixNano()); key != "" {
-			return r.elsewhere(n, stillLacks(key))
+			return elsewhere(n, stillLacks(key))
 		}
 	}
 	return nil
 }
 
 func (r *run) waitsWithoutPermit(n shares.Node) error {
-	if n.Name == r.own.Name { // the bucket was lost after the run had begun, or only an audit shows the loss
-		return r.refuse(notWaiting(r.Path))
+	if n.Name == r.Status.Fleet.Name { // the bucket was lost after the run had begun, or only an audit shows the loss
+		return refuse(notWaiting(r.Path))
 	}
-	return r.elsewhere(n, "the bucket has stopped that node, but not this one")
+	return elsewhere(n, "the bucket has stopped that node, but not this one")
 }
 
 // findHeld ends the run if a node ignores the permit.
@@ -162,7 +162,7 @@ func (r *run) findHeld(ctx context.Context, left []shares.Node) error {
 	if err != nil || len(holds.Held) == 0 {
 		return err
 	}
-	return r.refuse(held(holds.Held))
+	return refuse(held(holds.Held))
 }
 
 // conclude ends a run after which no running node waits.
@@ -178,7 +178,7 @@ func (r *run) conclude(ctx context.Context, s shares.Survey) error {
 			"with a max age of %v, rows may have aged out before every node had switched", maxAge)
 	}
 	followsAllKeys := func(n shares.Node) bool { return r.waited[n.Name] && n.Scope.IsAll() }
-	if r.result.Plan != nil && !r.division.Permitted.Covers(kv.AllKeys()) && len(s.Where(followsAllKeys)) == 0 {
+	if r.result.Plan != nil && !s.Permitted.Covers(kv.AllKeys()) && len(s.Where(followsAllKeys)) == 0 {
 		r.note("if a node that is shut down follows other keys, start it and run the command there",
 			"only the scopes of the running nodes were written back, and none of those has all keys")
 	}

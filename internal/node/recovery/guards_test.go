@@ -25,10 +25,10 @@ type quietOperator struct{ Operator }
 func (quietOperator) Step(string)        {}
 func (quietOperator) Overrides(Obstacle) {}
 
-func wantRefusal(t *testing.T, r *run, err error, want string) {
+func wantRefusal(t *testing.T, err error, want string) {
 	t.Helper()
-	if all := r.result.Obstacles; !errors.Is(err, errEnded) || len(all) != 1 || all[0].Reason != want {
-		t.Errorf("got %v and the obstacles %+v, want a refusal for %s", err, all, want)
+	if e, ok := errors.AsType[*refusal](err); !ok || len(e.obstacles) != 1 || e.obstacles[0].Reason != want {
+		t.Errorf("got %v, want a refusal for %s", err, want)
 	}
 }
 
@@ -51,7 +51,7 @@ func TestEachRiskOfTheFleetNeedsItsOwnName(t *testing.T) {
 			testkit.Must(t, r.Force.Set(other))
 		}
 		obstacles := fleetObstacles(c.risks, "edge")
-		wantRefusal(t, r, r.overcome(obstacles), c.reason)
+		wantRefusal(t, r.overcome(obstacles), c.reason)
 
 		for _, flag := range []string{c.reason, "true"} {
 			r.Force = Force{}
@@ -70,10 +70,8 @@ func TestARunNoticesAnotherLoss(t *testing.T) {
 		"before its writes": {Created: surveyed.Created, Last: 19},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := &run{last: 20}
-			r.division.Log = surveyed
-			testkit.Must(t, r.checkLog(kv.LogInfo{Created: surveyed.Created, Last: 20}))
-			wantRefusal(t, r, r.checkLog(log), "changed")
+			testkit.Must(t, checkNotLostAgain(kv.LogInfo{Created: surveyed.Created, Last: 20}, surveyed, 20))
+			wantRefusal(t, checkNotLostAgain(log, surveyed, 20), "changed")
 		})
 	}
 }
@@ -100,6 +98,6 @@ func TestARowThatAgesOutBeforeTheSwitchIsNoSuccess(t *testing.T) {
 		time.Sleep(2 * config.MaxAge) // on virtual time
 
 		switched := shares.Survey{Log: log, Nodes: []shares.Node{{Name: "n", State: shares.Follows}}}
-		wantRefusal(t, r, r.conclude(ctx, switched), "aged_out")
+		wantRefusal(t, r.conclude(ctx, switched), "aged_out")
 	})
 }

@@ -4,9 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/typedfold/fold/internal/fold/plan"
+	"github.com/typedfold/fold/runtime/kv"
 )
 
 var errNilPlan = errors.New("ApplyIn was given no plan; check the error of Plan")
@@ -30,19 +30,10 @@ var errNilPlan = errors.New("ApplyIn was given no plan; check the error of Plan"
 //go:noinline
 func (p *Plan[K, V]) ApplyIn(b *Batch, opts ...ApplyOption) {
 	if p == nil {
-		b.errs = append(b.errs, errNilPlan)
+		b.fail(errNilPlan)
 		return
 	}
 	p.w.applyIn(b, p.p, p.log, opts)
-}
-
-// batchedPlan is a plan in a batch. It has functions, so that Commit does not link the code of plans.
-type batchedPlan struct {
-	// from and to bound the indexes of its operations.
-	from, to int
-	// check is called before the batch is sent, and stored after it has been stored.
-	check  func(context.Context, *Batch) error
-	stored func(*Batch)
 }
 
 func (w *writer) applyIn(b *Batch, p *plan.Plan, log logMark, opts []ApplyOption) {
@@ -52,41 +43,33 @@ func (w *writer) applyIn(b *Batch, p *plan.Plan, log logMark, opts []ApplyOption
 		err = p.CheckSize()
 	}
 	if err != nil {
-		b.errs = append(b.errs, fmt.Errorf("apply %s: %w", w.name(), err))
+		b.fail(fmt.Errorf("apply %s: %w", w.name(), err))
 	}
 
 	// The changes are added after an error too, since a caller may skip the Commit of an empty batch.
-	from, earlierErrs := b.count, len(b.errs)
 	var added []*plan.Change
+	var ops []kv.BatchOp
 	for i := range p.Changes {
 		if change := &p.Changes[i]; change.State != plan.Done {
-			b.add(w, change.Op(), logMark{}, nil) // check compares the logs, also for a plan that only adds rows
-			added = append(added, change)
+			added, ops = append(added, change), append(ops, change.Op())
 		}
 	}
-	b.errs = b.errs[:min(len(b.errs), earlierErrs+1)] // another bucket or token would fail each change alike
 
-	b.plans = append(b.plans, batchedPlan{
-		from: from,
-		to:   b.count,
-		check: func(ctx context.Context, b *Batch) error {
-			return w.checkBatchedPlan(ctx, b, p, log)
-		},
-		stored: func(b *Batch) {
-			for _, change := range added {
-				change.State = plan.Done
-				change.Revision = b.last - uint64(len(b.batch.Ops)-1-b.index[change.Key])
-			}
-			if o.progress != nil && len(added) > 0 {
-				o.progress(len(p.Changes), len(p.Changes))
-			}
-		},
-	})
+	check := func(ctx context.Context) error { return w.checkBatchedPlan(ctx, b, p, log) }
+	stored := func() {
+		for _, change := range added {
+			change.State, change.Revision = plan.Done, b.revisionOf(change.Key)
+		}
+		if o.progress != nil && len(added) > 0 {
+			o.progress(len(p.Changes), len(p.Changes))
+		}
+	}
+	b.addPlan(w, ops, check, stored)
 }
 
 // checkBatchedPlan returns an error if a plan that was made in log is out of date in a way that no condition detects.
 func (w *writer) checkBatchedPlan(ctx context.Context, b *Batch, p *plan.Plan, log logMark) error {
-	if !sameBucket(w.bucket, b.bucket) { // the plan is empty, or Batch.add would have refused it
+	if !b.isFor(w.bucket) { // the plan is empty, or Batch.add would have refused it
 		return fmt.Errorf("apply %s: %w", w.name(), errBatchBucket)
 	}
 
@@ -98,16 +81,4 @@ func (w *writer) checkBatchedPlan(ctx context.Context, b *Batch, p *plan.Plan, l
 		return fmt.Errorf("apply %s: %w", w.name(), planConflict(w.fold(), log, err))
 	}
 	return nil
-}
-
-// newestExpected returns the highest revision that the batch expects, apart from the conditions of its plans.
-func (b *Batch) newestExpected() uint64 {
-	newest := b.match.seq
-	for _, c := range b.conditions {
-		hasIt := func(p batchedPlan) bool { return p.from <= c.index && c.index < p.to }
-		if !slices.ContainsFunc(b.plans, hasIt) {
-			newest = max(newest, b.batch.Ops[c.index].At.Seq())
-		}
-	}
-	return newest
 }

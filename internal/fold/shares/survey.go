@@ -4,6 +4,18 @@
 // A node stores every key of its scope. So each key belongs to the stopped node with the highest cursor whose scope has
 // it, and those keys are that node's share. The cursors of stopped nodes don't move, so every run of fold recover finds
 // the same shares, on any node and in any order.
+//
+// For example, three nodes wait after a loss:
+//
+//	node  scope     cursor  share
+//	a     route.    120     route.
+//	b     all keys  100     all keys but route.
+//	c     cert.     90      none
+//
+// All three are sources, since their stores can be written back. Node b must leave route. to a, or it would bring back
+// a route that was deleted at revision 110. Node c has nothing that b lacks, so only a and b are owners. A run on c
+// writes nothing, and sends the operator to b. The run on b writes its share, finds that the bucket still lacks a's,
+// and sends the operator there. The run on a writes the rest, and then the permit with which all three switch.
 package shares
 
 import (

@@ -1,6 +1,7 @@
 package artifact
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,9 +9,9 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"sync"
-	"sync/atomic"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/typedfold/fold/internal/capability"
 	"github.com/typedfold/fold/internal/store/layout"
@@ -194,22 +195,16 @@ func (s *stage) hashAll(ctx context.Context) ([]File, error) {
 	if err != nil {
 		return nil, err
 	}
-	ctx, stop := context.WithCancelCause(ctx)
-	defer stop(nil)
-	var wg sync.WaitGroup
-	var next atomic.Int64
-	for range hashers {
-		wg.Go(func() {
-			for i := next.Add(1) - 1; i < int64(len(files)) && ctx.Err() == nil; i = next.Add(1) - 1 {
-				var err error
-				if files[i], err = s.hashFile(ctx, root, files[i].Path); err != nil {
-					stop(err)
-				}
-			}
+	group, hashing := errgroup.WithContext(ctx)
+	group.SetLimit(hashers)
+	for i := 0; i < len(files) && hashing.Err() == nil; i++ {
+		group.Go(func() (err error) {
+			files[i], err = s.hashFile(hashing, root, files[i].Path)
+			return err
 		})
 	}
-	wg.Wait()
-	return files, context.Cause(ctx)
+	err = group.Wait()
+	return files, cmp.Or(context.Cause(ctx), err)
 }
 
 func (s *stage) hashFile(ctx context.Context, root *os.Root, name string) (File, error) {

@@ -7,10 +7,11 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/nats/jsclient"
@@ -360,19 +361,18 @@ func (b *Bucket) recheckBatch(ctx context.Context, s *batchWrite) error {
 	}
 	ops := s.batch.Ops
 	reads, errs := make([]keyRead, len(ops)), make([]error, len(ops))
-	free := make(chan struct{}, batchReads)
-	var wg sync.WaitGroup
+	var group errgroup.Group
+	group.SetLimit(batchReads)
 	for i := range ops {
 		if s.expect[i] == expectAny {
 			continue
 		}
-		free <- struct{}{}
-		wg.Go(func() {
-			defer func() { <-free }()
+		group.Go(func() error {
 			reads[i], errs[i] = b.readKey(ctx, ops[i].Key)
+			return nil
 		})
 	}
-	wg.Wait()
+	_ = group.Wait() // errs has the errors, so that the first operation that fails is reported
 	for i, err := range errs {
 		if err != nil {
 			err = rereadError(ops[i].Key, err)

@@ -3,7 +3,6 @@ package main
 import (
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -89,24 +88,9 @@ func openCopy(path, dir string) (store.Store, error) {
 		if from == path {
 			to = filepath.Join(dir, logstore.ExportName)
 		}
-		if err := copyFile(from, to); err != nil {
+		if err := owner.CopyFile(from, to); err != nil { // it syncs the copy, which an export may link
 			return nil, err
 		}
 	}
 	return openWritable(dir, storeAuto)
-}
-
-// copyFile syncs the copy, since an export may link it.
-func copyFile(from, to string) error {
-	source, err := os.Open(from)
-	if err != nil {
-		return err
-	}
-	defer source.Close()
-	target, err := os.OpenFile(to, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = io.Copy(target, source)
-	return errors.Join(err, target.Sync(), target.Close())
 }

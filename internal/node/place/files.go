@@ -192,22 +192,7 @@ func link(fromDir, toDir, name string) error {
 	if os.Link(from, to) == nil {
 		return nil
 	}
-	return copyFile(fromDir, toDir, name)
-}
-
-func copyFile(fromDir, toDir, name string) error {
-	from, err := os.Open(filepath.Join(fromDir, name))
-	if err != nil {
-		return err
-	}
-	defer func() { _ = from.Close() }()
-	to, err := os.OpenFile(filepath.Join(toDir, name), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	if err != nil {
-		return err
-	}
-	owner.Inherit(to.Name())
-	_, err = io.Copy(to, from)
-	return errors.Join(err, to.Sync(), to.Close())
+	return owner.CopyFile(from, to)
 }
 
 // makeDir is like MkdirAll, but syncs each parent so that a power loss cannot remove the directory.

@@ -144,10 +144,11 @@ func copyRunning(ctx context.Context, from, to string) error {
 }
 
 func copyIfPresent(fromDir, toDir, name string) error {
+	from, to := filepath.Join(fromDir, name), filepath.Join(toDir, name)
 	if name == layout.JournalFolder {
-		return copyJournal(filepath.Join(fromDir, name), filepath.Join(toDir, name))
+		return copyJournal(from, to)
 	}
-	if err := copyFile(fromDir, toDir, name); !errors.Is(err, os.ErrNotExist) {
+	if err := owner.CopyFile(from, to); !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
 	return nil
@@ -164,7 +165,7 @@ func copyOrigin(from, to string) error {
 	data := filepath.Join(scratch.Dir(), artifact.DataName)
 	err = owner.Mkdir(data)
 	for _, name := range layout.CopiedIfDamaged.Names() {
-		err = errors.Join(err, copyFile(from, data, name))
+		err = errors.Join(err, owner.CopyFile(filepath.Join(from, name), filepath.Join(data, name)))
 	}
 	if err := errors.Join(err, syncDir(data)); err != nil {
 		return err
@@ -204,7 +205,8 @@ func copyJournal(from, to string) error {
 		return err
 	}
 	for _, s := range slices.Backward(segments) {
-		if err := copyFile(from, to, s.Name()); err != nil && !errors.Is(err, os.ErrNotExist) {
+		err := owner.CopyFile(filepath.Join(from, s.Name()), filepath.Join(to, s.Name()))
+		if err != nil && !errors.Is(err, os.ErrNotExist) {
 			return err
 		}
 	}

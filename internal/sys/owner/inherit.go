@@ -2,6 +2,7 @@ package owner
 
 import (
 	"errors"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -127,6 +128,25 @@ func WriteFile(path string, data []byte) error {
 		prepare(path, false)
 	}
 	return os.WriteFile(path, data, 0o600)
+}
+
+// CopyFile copies a file to a new one with mode 0600, and syncs that. If root creates it in a store, it goes to the
+// store's owner.
+func CopyFile(from, to string) error {
+	source, err := os.Open(from)
+	if err != nil {
+		return err
+	}
+	defer source.Close()
+
+	target, err := os.OpenFile(to, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return err
+	}
+	Inherit(to)
+
+	_, err = io.Copy(target, source)
+	return errors.Join(err, target.Sync(), target.Close())
 }
 
 // Mkdir creates a folder with mode 0700. If root creates it in a store, it goes to the store's owner.

@@ -10,6 +10,7 @@ import (
 	h "maragu.dev/gomponents/html"
 
 	"github.com/typedfold/fold/internal/nova"
+	"github.com/typedfold/fold/internal/sys/human"
 	ui "github.com/typedfold/fold/internal/sys/statuspage"
 )
 
@@ -30,7 +31,7 @@ func (v *view) html() g.Node {
 				ui.Fact("Streams led", v.Stats.Leads),
 				ui.Fact("Append sessions", v.Stats.Sessions),
 				ui.Fact("Open reads", v.Stats.Reads),
-				ui.Fact("Unacknowledged", ui.Bytes(v.InFlight)))),
+				ui.Fact("Unacknowledged", human.Bytes(v.InFlight)))),
 		h.Section(h.Class("card"),
 			h.Header(h.H2(g.Text("Streams")), g.If(paged, g.Group{
 				ui.Muted(g.Textf("%d to %d of %d", v.From, v.To, v.Of)),
@@ -75,7 +76,7 @@ func (v *view) streamCells(s streamView) g.Group {
 	}
 	return g.Group{
 		addrCell(s.Addr), v.tailCells(s),
-		ui.Td(fmt.Sprintf("%d × %s", s.Replicas, storage), ui.WideNum), ui.Td(ui.Bytes(s.Bytes), ui.Num),
+		ui.Td(fmt.Sprintf("%d × %s", s.Replicas, storage), ui.WideNum), ui.Td(human.Bytes(s.Bytes), ui.Num),
 	}
 }
 
@@ -96,7 +97,7 @@ func (v *view) tailCells(s streamView) g.Group {
 	} else if s.Leader != "" {
 		leader = ui.Code(s.Leader)
 	}
-	return g.Group{ui.Td(ui.Count(s.Tail.SeqNum), ui.Num), h.Td(token), h.Td(ui.WideNum, last), h.Td(ui.Wide, leader)}
+	return g.Group{ui.Td(human.Count(s.Tail.SeqNum), ui.Num), h.Td(token), h.Td(ui.WideNum, last), h.Td(ui.Wide, leader)}
 }
 
 func (v *view) sessionList() g.Node {
@@ -118,7 +119,7 @@ func sessionCells(s sessionView) g.Group {
 	if s.Admin {
 		who = g.Group{g.Text(s.Caller + " "), ui.Code(s.Peer)}
 	}
-	records := ui.Count(s.Records.Load())
+	records := human.Count(s.Records.Load())
 	return g.Group{addrCell(s.Addr), h.Td(who), ui.Td(utc(s.Opened), ui.Wide), ui.Td(records, ui.Num)}
 }
 

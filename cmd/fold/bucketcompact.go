@@ -11,7 +11,7 @@ import (
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/nats/setup"
-	"github.com/typedfold/fold/internal/sys/statuspage"
+	"github.com/typedfold/fold/internal/sys/human"
 )
 
 type compactFlags struct {
@@ -121,7 +121,7 @@ func (p *program) compact(ctx context.Context, f *compactFlags, prog *progress) 
 			return
 		}
 		fmt.Fprintf(w, "Removed %s. The bucket went from %s to %s.\n",
-			plural(r.Removed, "delete marker"), statuspage.Bytes(r.BytesBefore), statuspage.Bytes(r.BytesAfter))
+			plural(r.Removed, "delete marker"), human.Bytes(r.BytesBefore), human.Bytes(r.BytesAfter))
 	})
 	return nil
 }

@@ -20,7 +20,7 @@ import (
 	"github.com/typedfold/fold/internal/node/problem"
 	share "github.com/typedfold/fold/internal/store/progress"
 	"github.com/typedfold/fold/internal/sys/backoff"
-	"github.com/typedfold/fold/internal/sys/statuspage"
+	"github.com/typedfold/fold/internal/sys/human"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/foldhttp"
 	"github.com/typedfold/fold/runtime/kv"
@@ -213,11 +213,11 @@ func (t *target) printFold(out io.Writer, f *foldhttp.FoldReport) {
 			cli.Line(w, "    failing", problem.ReconcileFailure(failure))
 		}
 	}
-	disk := fmt.Sprintf("%s, %s", f.Store.Path, statuspage.Bytes(f.Store.DiskBytes))
+	disk := fmt.Sprintf("%s, %s", f.Store.Path, human.Bytes(f.Store.DiskBytes))
 	if f.Store.InMemory {
-		disk = "in memory, " + statuspage.Bytes(f.Store.MemoryBytes)
+		disk = "in memory, " + human.Bytes(f.Store.MemoryBytes)
 	} else if f.Store.TotalBytes > 0 {
-		disk += fmt.Sprintf("; %s free", statuspage.Bytes(f.Store.FreeBytes))
+		disk += fmt.Sprintf("; %s free", human.Bytes(f.Store.FreeBytes))
 	}
 	cli.Line(w, "  store", disk)
 	printSafetyCopy(w, f.SafetyCopy, f.Store.Path)

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/typedfold/fold/internal/fold/condition"
-	"github.com/typedfold/fold/internal/sys/statuspage"
+	"github.com/typedfold/fold/internal/sys/human"
 	runtime "github.com/typedfold/fold/runtime"
 )
 
@@ -35,7 +35,8 @@ func outcome(r *runtime.RepairReport) string {
 	case r.Put+r.Deleted == 0:
 		text = append(text, "No row changed.")
 	default:
-		text = append(text, fmt.Sprintf("Rows written: %s. Rows deleted: %s.", statuspage.Count(r.Put), statuspage.Count(r.Deleted)))
+		text = append(text, fmt.Sprintf("Rows written: %s. Rows deleted: %s.",
+			human.Count(r.Put), human.Count(r.Deleted)))
 	}
 	return strings.Join(strings.Fields(strings.Join(text, " ")), " ")
 }

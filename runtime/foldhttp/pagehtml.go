@@ -12,6 +12,7 @@ import (
 
 	"github.com/typedfold/fold/internal/fold/owners"
 	"github.com/typedfold/fold/internal/node/problem"
+	"github.com/typedfold/fold/internal/sys/human"
 	ui "github.com/typedfold/fold/internal/sys/statuspage"
 	runtime "github.com/typedfold/fold/runtime"
 )
@@ -113,7 +114,7 @@ func problemBox(p Problem) g.Node {
 func (c card) followerFacts() g.Group {
 	applied := fmt.Sprintf("%d of %d", c.Applied, c.Head)
 	if c.Pending > 0 {
-		applied += ", " + ui.Count(c.Pending) + " pending"
+		applied += ", " + human.Count(c.Pending) + " pending"
 	}
 	updated, running, audit := "none since the start", "nothing", "none"
 	if !c.LastApply.IsZero() {
@@ -143,7 +144,7 @@ func (c card) fleetFacts() g.Group {
 	if c.Fleet == nil {
 		return nil
 	}
-	membership := ", one of " + ui.Count(c.Fleet.Nodes)
+	membership := ", one of " + human.Count(c.Fleet.Nodes)
 	if c.Fleet.Error != "" {
 		membership = ", not joined"
 	}
@@ -152,16 +153,16 @@ func (c card) fleetFacts() g.Group {
 
 func (c card) storeFacts() (facts g.Group) {
 	if p := c.Progress; p != nil {
-		progress := fmt.Sprintf("%s, %s keys", p.Stage, ui.Count(p.Keys))
+		progress := fmt.Sprintf("%s, %s keys", p.Stage, human.Count(p.Keys))
 		if p.Left != 0 {
 			progress += fmt.Sprintf(", %d%%, about %s left", p.Percent, p.Left)
 		}
 		facts = append(facts, ui.Fact("Repair", progress))
 	}
 	facts = append(facts,
-		g.If(c.Store.DiskBytes > 0, ui.Fact("Store on disk", ui.Bytes(c.Store.DiskBytes))),
-		g.If(c.Store.MemoryBytes > 0, ui.Fact("Store in memory", ui.Bytes(c.Store.MemoryBytes))),
-		g.If(c.Store.TotalBytes > 0, ui.Fact("Disk free", ui.Bytes(c.Store.FreeBytes))))
+		g.If(c.Store.DiskBytes > 0, ui.Fact("Store on disk", human.Bytes(c.Store.DiskBytes))),
+		g.If(c.Store.MemoryBytes > 0, ui.Fact("Store in memory", human.Bytes(c.Store.MemoryBytes))),
+		g.If(c.Store.TotalBytes > 0, ui.Fact("Disk free", human.Bytes(c.Store.FreeBytes))))
 	if e := c.Export; e != nil {
 		newest := "none"
 		if !e.Newest.IsZero() {
@@ -175,7 +176,7 @@ func (c card) storeFacts() (facts g.Group) {
 func electionCells(e runtime.ElectionStatus) g.Group {
 	return g.Group{
 		h.Td(ui.Code(visible(owners.ElectionLabel(e.Name)))), ui.Td(visible(problem.Election(e))),
-		ui.Td(ui.Count(e.Terms), ui.WideNum), ui.Td(ui.Count(e.WorkFailures), ui.WideNum),
+		ui.Td(human.Count(e.Terms), ui.WideNum), ui.Td(human.Count(e.WorkFailures), ui.WideNum),
 	}
 }
 
@@ -195,11 +196,12 @@ func reconcilerSection(r runtime.ReconcileStatus, now time.Time) g.Node {
 func tableCells(t runtime.TableStatus) g.Group {
 	rows := ui.Muted(h.Title("not counted"), g.Text("–"))
 	if t.Rows != nil {
-		rows = g.Text(ui.Count(*t.Rows))
+		rows = g.Text(human.Count(*t.Rows))
 	}
 	return g.Group{
 		ui.Td(t.Name), h.Td(ui.Wide, ui.Code(t.Pattern)), h.Td(ui.Num, rows),
-		ui.Td(ui.Count(t.Updates), ui.Num), ui.Td(ui.Count(t.Removed), ui.Num), ui.Td(ui.Count(t.RejectedKeys), ui.Num),
+		ui.Td(human.Count(t.Updates), ui.Num), ui.Td(human.Count(t.Removed), ui.Num),
+		ui.Td(human.Count(t.RejectedKeys), ui.Num),
 	}
 }
 
@@ -209,7 +211,7 @@ func massDeleteSection(t runtime.TableStatus) g.Node {
 		return nil
 	}
 	return titled("Last mass delete in "+t.Name, h.P(
-		g.Textf("%s keys, beginning at %s", ui.Count(d.Removed), clock(d.Since)),
+		g.Textf("%s keys, beginning at %s", human.Count(d.Removed), clock(d.Since)),
 		g.If(d.FirstRevision > 0, g.Textf(" with revision %d", d.FirstRevision))))
 }
 
@@ -223,7 +225,7 @@ func (c card) rejectedSection() g.Node {
 	}
 	more := "More"
 	if c.RejectedKeys > 0 {
-		more += " of the " + ui.Count(c.RejectedKeys) + " keys"
+		more += " of the " + human.Count(c.RejectedKeys) + " keys"
 	}
 	return g.Group{list, g.If(c.Rejected.More, h.P(ui.Link("rejected?limit=10000", more)))}
 }
@@ -247,7 +249,7 @@ func (c card) unmatchedCells(token string) g.Group {
 	if token != "" {
 		name = ui.Code(visible(token))
 	}
-	return g.Group{h.Td(name), ui.Td(ui.Count(c.Unmatched[token]), ui.Num)}
+	return g.Group{h.Td(name), ui.Td(human.Count(c.Unmatched[token]), ui.Num)}
 }
 
 func repairSection(title string, r *runtime.RepairReport) g.Node {

@@ -9,6 +9,7 @@ import (
 
 	"maragu.dev/gomponents"
 
+	"github.com/typedfold/fold/internal/sys/human"
 	"github.com/typedfold/fold/internal/sys/statuspage"
 	"github.com/typedfold/fold/internal/testkit/novatest"
 )
@@ -22,7 +23,7 @@ func Start(ctx context.Context) (url string, stop func() error, err error) {
 // Page serves a page at / that refreshes itself from /events. body is an html/template for the result of data.
 // Besides funcs it can call count, which is [Count].
 func Page(title, body string, funcs template.FuncMap, data func(context.Context) any) *http.ServeMux {
-	formats := template.FuncMap{"bytes": statuspage.Bytes, "count": Count}
+	formats := template.FuncMap{"bytes": human.Bytes, "count": Count}
 	parsed, err := template.New(title).Funcs(formats).Funcs(funcs).Parse(body)
 	content := func(r *http.Request) gomponents.NodeFunc {
 		return func(w io.Writer) error {
@@ -43,4 +44,4 @@ func Page(title, body string, funcs template.FuncMap, data func(context.Context)
 }
 
 // Count formats a number, as in "12,345".
-func Count(n uint64) string { return statuspage.Count(n) }
+func Count(n uint64) string { return human.Count(n) }

@@ -12,7 +12,7 @@ import (
 
 	"github.com/typedfold/fold/internal/fold/failure"
 	"github.com/typedfold/fold/internal/natsperm"
-	"github.com/typedfold/fold/internal/sys/statuspage"
+	"github.com/typedfold/fold/internal/sys/human"
 )
 
 // Report describes a bucket, its side buckets and its account.
@@ -165,7 +165,7 @@ func (b *Bucket) advised(err error) error {
 	return &hinted{err, b.advice(err)}
 }
 
-func size[T int64 | uint64](n T) string { return statuspage.Bytes(uint64(max(n, 0))) }
+func size[T int64 | uint64](n T) string { return human.Bytes(uint64(max(n, 0))) }
 
 // finding returns a finding about the data bucket.
 func (b *Bucket) finding(level Level, topic, hint, format string, args ...any) Finding {

@@ -5,7 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/typedfold/fold/internal/cli/spell"
+	"github.com/typedfold/fold/internal/sys/typo"
 )
 
 // synonyms has the names that other commands give to the same verb.
@@ -29,7 +29,7 @@ func nearestVerb(c *cobra.Command, word string) *cobra.Command {
 	for _, verb := range verbs {
 		names = append(names, verb.Name())
 	}
-	if i := slices.Index(names, spell.Nearest(word, names)); i >= 0 {
+	if i := slices.Index(names, typo.Nearest(word, names)); i >= 0 {
 		return verbs[i]
 	}
 	return nil

@@ -14,6 +14,7 @@ import (
 	"sync"
 
 	"github.com/typedfold/fold/internal/store/layout"
+	"github.com/typedfold/fold/internal/sys/disk"
 	"github.com/typedfold/fold/internal/sys/owner"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -105,11 +106,11 @@ func (f *folder) head(n uint64, limit int64) ([]byte, int64, error) {
 }
 
 func (f *folder) replace(n uint64, data []byte) error {
-	if err := errors.Join(f.close(), owner.MkdirAll(f.dir), owner.WriteFile(f.temporary(), data)); err != nil {
-		_ = os.Remove(f.temporary()) // it may hold the last free space
-		return owner.Explain(err, f.dir)
+	err := errors.Join(f.close(), owner.MkdirAll(f.dir))
+	if err == nil {
+		err = owner.ReplaceFile(f.path(n), f.temporary(), data, disk.SyncNothing)
 	}
-	return os.Rename(f.temporary(), f.path(n))
+	return owner.Explain(err, f.dir)
 }
 
 func (f *folder) append(n uint64, data []byte) (err error) {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/store/layout"
+	"github.com/typedfold/fold/internal/sys/disk"
 	"github.com/typedfold/fold/internal/sys/owner"
 )
 
@@ -88,9 +89,8 @@ func (m *Meter) Set(done uint64) {
 	}
 	if m.Dir != "" {
 		text, _ := json.Marshal(s) // of numbers and strings
-		if temp := file(m.Dir) + ".tmp"; owner.WriteFile(temp, text) == nil {
-			_ = os.Rename(temp, file(m.Dir)) // the log has the same
-		}
+		path := file(m.Dir)
+		_ = owner.ReplaceFile(path, path+".tmp", text, disk.SyncNothing) // the log has the same
 	}
 }
 

@@ -6,6 +6,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+
+	"github.com/typedfold/fold/internal/sys/disk"
 )
 
 // Root may run a node in the store of another user, as when a host checks its configuration. That process may be
@@ -128,6 +130,19 @@ func WriteFile(path string, data []byte) error {
 		prepare(path, false)
 	}
 	return os.WriteFile(path, data, 0o600)
+}
+
+// ReplaceFile is an atomic WriteFile. It writes the file temp first, which must be in the same folder.
+func ReplaceFile(path, temp string, data []byte, sync disk.Sync) error {
+	if Inherits(temp) {
+		prepare(temp, false)
+	}
+	f, err := os.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+	Inherit(temp) // it may have been there, or the file system may have no hard links
+	return disk.Replace(path, f, data, sync)
 }
 
 // CopyFile copies a file to a new one with mode 0600, and syncs that. If root creates it in a store, it goes to the

@@ -119,7 +119,11 @@ func (ig *ignored) field(name string) error {
 // body checks the body of a call that takes none.
 func (ig *ignored) body(b []byte) error {
 	var fields map[string]json.RawMessage
-	if text, _ := textin.Decode(b); len(b) > 0 && json.Unmarshal(text, &fields) != nil {
+	text, err := textin.Decode(b)
+	if err != nil { // the names of its fields may still be readable
+		text = b
+	}
+	if len(b) > 0 && json.Unmarshal(text, &fields) != nil {
 		ig.add("body")
 	}
 	for name := range fields {

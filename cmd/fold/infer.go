@@ -18,6 +18,7 @@ import (
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/cli/infer"
 	"github.com/typedfold/fold/internal/eviction"
+	"github.com/typedfold/fold/internal/sys/textin"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -141,19 +142,9 @@ func (p *program) infer(ctx context.Context, f *inferFlags, args []string) error
 
 func (p *program) readSample(ctx context.Context, f *inferFlags, args []string, sample *infer.Sample) error {
 	if len(args) == 1 {
-		converted := 0
-		err := p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error {
-			return sampleFile(ctx, args[0], prog, func(e infer.Entry) {
-				sample.Add(e)
-				if e.Converted {
-					converted++
-				}
-			})
+		return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error {
+			return sampleFile(ctx, args[0], prog, sample.Add)
 		})
-		if err == nil && converted > 0 {
-			fmt.Fprintf(p.Stderr, "fold: entries that are not UTF-8 were read as Windows-1252: %d; if the file has another encoding, save it as UTF-8\n", converted)
-		}
-		return err
 	}
 	return p.onBucket(ctx, &f.bucketFlags, f.schema.Bucket, func(ctx context.Context, b *natskv.Bucket, prog *progress) error {
 		prog.step("reading the bucket")
@@ -187,6 +178,9 @@ func sampleFile(ctx context.Context, path string, prog *progress, add func(infer
 		add(e)
 		return ctx.Err()
 	})
+	if errors.As(err, new(*textin.EncodingError)) {
+		return fmt.Errorf("read %s: %w", path, err)
+	}
 	if err != nil && ctx.Err() == nil {
 		return &cli.Error{Code: cli.ExitFailed, Err: fmt.Errorf("read %s: %w", path, err),
 			Advice: `expected lines such as {"key": "flag.a", "value": {"enabled": true}}, or CSV with the columns key and value`}

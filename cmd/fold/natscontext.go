@@ -10,10 +10,8 @@ import (
 	"regexp"
 	"strings"
 
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
-
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/sys/textin"
 )
 
 // login is the identity that one source names: the flags, the environment or a context. Sources are not mixed.
@@ -42,7 +40,11 @@ func (f *serverFlags) loadContext(env func(string) string) (natsContext, error) 
 	if name == "" && !f.noContext {
 		name = env("NATS_CONTEXT")
 		if name == "" && config != "" && cmp.Or(f.server, env("NATS_URL")) == "" {
-			selected, _ := readText(filepath.Join(config, "nats", "context.txt")) // as for nats, none is selected then
+			// As for nats, none is selected if the file can't be opened.
+			selected, err := textin.ReadFile(filepath.Join(config, "nats", "context.txt"))
+			if errors.As(err, new(*textin.EncodingError)) {
+				return natsContext{}, cli.Usage("or connect with --no-context", "the selected context: %w", err)
+			}
 			name = strings.TrimSpace(string(selected))
 		}
 	}
@@ -78,7 +80,7 @@ func home(env func(string) string) string { return cmp.Or(env("HOME"), env("USER
 var secretReference = regexp.MustCompile(`^((nsc|op|env|file)://|data:)`)
 
 func readContext(path string, env func(string) string) (c natsContext, err error) {
-	text, err := readText(path)
+	text, err := textin.ReadFile(path)
 	if err != nil {
 		return c, err
 	}
@@ -107,14 +109,4 @@ func readContext(path string, env func(string) string) (c natsContext, err error
 		}
 	}
 	return c, nil
-}
-
-// readText reads a file in UTF-8, or in the encoding that its byte order mark names.
-func readText(path string) ([]byte, error) {
-	b, err := os.ReadFile(path)
-	if err != nil {
-		return nil, err
-	}
-	b, _, err = transform.Bytes(unicode.BOMOverride(transform.Nop), b)
-	return b, err
 }

@@ -45,6 +45,8 @@ func TestInputAsPeopleSaveIt(t *testing.T) {
 		{formatText, asUTF16("a\nb\n"), "a|b", "UTF-16"},
 		{formatText, asUTF16("a\nb") + "c", "a", "line 2: the text has"},
 		{formatText, "caf\xe9", "caf\xe9", "not UTF-8"},
+		{formatText, "\xff", "\xff", "not UTF-8"},
+		{formatText, "\ufeff", "", "byte order mark"},
 		{formatText, "a\rb", "a\rb", "CR without LF"},
 		{formatRaw, "\ufeffa\r\n\xff", "\ufeffa\r|\xff", ""},
 	} {

@@ -82,8 +82,10 @@ func (r *recordReader) next() (client.Record, error) {
 		text, err = r.cleanLine()
 	}
 	if err != nil {
-		switch {
-		case errors.Is(err, errLineTooLong), errors.Is(err, textin.ErrEncoding):
+		switch bad, isNoText := errors.AsType[*textin.EncodingError](err); {
+		case isNoText:
+			err = &inputError{r.lines + 1, errors.New(bad.Reason)}
+		case errors.Is(err, errLineTooLong):
 			err = &inputError{r.lines + 1, err}
 		case !errors.Is(err, io.EOF):
 			err = fmt.Errorf("line %d: %w", r.lines+1, err)
@@ -107,7 +109,7 @@ func (r *recordReader) cleanLine() ([]byte, error) {
 		return r.line()
 	}
 	if r.lines == 0 {
-		text, encoding, err := textin.Open(r.r)
+		text, encoding, err := openText(r.r)
 		if err != nil {
 			return nil, err
 		}
@@ -133,6 +135,27 @@ func (r *recordReader) cleanLine() ([]byte, error) {
 		r.warn.once("line", r.lines+1, "a CR without LF does not end a line; it is stored in the body")
 	}
 	return text, err
+}
+
+// openText returns r without its byte order mark, and the name of the marked encoding, if any. Only UTF-16 goes through
+// textin.NewReader, which would hold back a short first line of a pipe, and refuse bodies that are not UTF-8.
+func openText(r *bufio.Reader) (text io.Reader, encoding string, err error) {
+	head, err := r.Peek(1)
+	if mayBeMark := err == nil && head[0] >= textin.BOM[0]; mayBeMark {
+		head, err = r.Peek(len(textin.BOM))
+	}
+	text = r
+	if errors.Is(err, io.EOF) { // a terminal reports its end only once
+		text, err = bytes.NewReader(head), nil
+	}
+	switch {
+	case textin.IsUTF16(head):
+		return textin.NewReader(text), "UTF-16", err
+	case string(head) == textin.BOM:
+		_, err = r.Discard(len(head))
+		return text, "UTF-8", err
+	}
+	return text, "", err
 }
 
 // line reads a line without its newline, which the last line may lack.

@@ -12,9 +12,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"unicode/utf8"
-
-	"golang.org/x/text/encoding/charmap"
 
 	"github.com/typedfold/fold/internal/sys/textin"
 )
@@ -27,28 +24,9 @@ const (
 
 var jsonStart = regexp.MustCompile(`^(\s|(#|//).*\n)*([{\[]|$)`)
 
-// asUTF8 reads the bytes that are not UTF-8 as Windows-1252, which Excel and Notepad write, and reports whether there were any.
-func asUTF8(text []byte) (out []byte, converted bool) {
-	if utf8.Valid(text) {
-		return text, false
-	}
-	for len(text) > 0 {
-		c, size := utf8.DecodeRune(text)
-		if size == 1 {
-			c = charmap.Windows1252.DecodeByte(text[0])
-		}
-		out, text = utf8.AppendRune(out, c), text[size:]
-	}
-	return out, true
-}
-
 // ReadFile calls add with each entry of JSON lines, a JSON array or CSV, until add returns an error.
 func ReadFile(r io.Reader, add func(Entry) error) error {
-	text, _, err := textin.Open(bufio.NewReader(r))
-	if err != nil {
-		return err
-	}
-	in := bufio.NewReaderSize(text, sniffBytes)
+	in := bufio.NewReaderSize(textin.NewReader(r), sniffBytes)
 	head, err := in.Peek(sniffBytes)
 	if !bytes.Contains(head, []byte("\n")) && bytes.Contains(head, []byte("\r")) { // otherwise a CR may be part of a value
 		in = bufio.NewReaderSize(textin.WithLF(in), sniffBytes)
@@ -57,8 +35,6 @@ func ReadFile(r io.Reader, add func(Entry) error) error {
 	switch {
 	case err != nil && !errors.Is(err, io.EOF):
 		return err
-	case bytes.IndexByte(head, 0) >= 0:
-		return fmt.Errorf("the file is binary, or UTF-16 without a byte order mark; %w", textin.ErrEncoding)
 	case jsonStart.Match(head):
 		return readJSON(in, add)
 	}
@@ -76,12 +52,12 @@ type record struct {
 var removal = whole(`(kv-)?(del|delete|purge)`)
 
 func (r *record) parse(text []byte) (e Entry, err error) {
-	text, converted := asUTF8(text)
 	if err := json.Unmarshal(text, r); err != nil {
 		return e, fmt.Errorf("invalid JSON: %w", err)
 	}
 	operation, _ := r.Operation.(string)
-	e = Entry{Key: string(unquote(r.Key)), Value: unquote(r.Value), Deleted: operation != "" && removal.MatchString(operation), Converted: converted}
+	isRemoval := operation != "" && removal.MatchString(operation)
+	e = Entry{Key: string(unquote(r.Key)), Value: unquote(r.Value), Deleted: isRemoval}
 	switch {
 	case r.Key == nil || r.Key[0] > '9': // neither a string nor a number
 		err = errors.New(`the object has no "key"`)
@@ -129,7 +105,9 @@ func readJSON(in *bufio.Reader, add func(Entry) error) error {
 		case !strings.ContainsRune(" \t\r,[]\ufeff\x1a", c): // joined files have several marks; DOS ends one with ^Z
 			err = fmt.Errorf("expected a JSON object, found %q", c)
 		}
-		if err != nil {
+		if errors.As(err, new(*textin.EncodingError)) { // it has its own line
+			return err
+		} else if err != nil {
 			return fmt.Errorf("line %d: %w", line, err)
 		}
 	}
@@ -203,7 +181,7 @@ func readCSV(in *bufio.Reader, head []byte, add func(Entry) error) error {
 	lines.Buffer(nil, maxRecord)
 	var text []byte // of the current row
 	quotes, buffer := 0, bufio.NewReader(nil)
-	for line := h.line + 1; lines.Scan(); line++ {
+	for line := h.line + 1; lines.Scan() && lines.Err() == nil; line++ { // an error cuts the last line short
 		if len(text) == 0 {
 			h.line = line
 		}
@@ -214,26 +192,25 @@ func readCSV(in *bufio.Reader, head []byte, add func(Entry) error) error {
 			continue
 		}
 		// People don't quote the JSON that they paste. LazyQuotes takes it, but would hide a quote that is never closed.
-		row, converted := asUTF8(text)
-		buffer.Reset(bytes.NewReader(row))
+		buffer.Reset(bytes.NewReader(text))
 		r := csv.NewReader(buffer)
 		r.Comma, r.LazyQuotes, r.TrimLeadingSpace = h.comma, true, h.spaced
 		rows, err := r.ReadAll()
 		for i := 0; err == nil && i < len(rows); i++ {
-			err = h.addRow(rows[i], converted, add)
+			err = h.addRow(rows[i], add)
 		}
 		if err != nil {
 			return fmt.Errorf("line %d: %w", h.line, err)
 		}
 		text = text[:0]
 	}
-	if len(text) > 0 || errors.Is(lines.Err(), bufio.ErrTooLong) {
+	if isOpen := len(text) > 0 && lines.Err() == nil; isOpen || errors.Is(lines.Err(), bufio.ErrTooLong) {
 		return fmt.Errorf("from line %d on: a quote is not closed, or a row exceeds %d MiB", h.line, maxRecord>>20)
 	}
 	return lines.Err()
 }
 
-func (h header) addRow(cells []string, converted bool, add func(Entry) error) (err error) {
+func (h header) addRow(cells []string, add func(Entry) error) (err error) {
 	blank := func(cell string) bool { return strings.Trim(cell, " \t\x1a") == "" }
 	switch {
 	case every(cells, blank), h.key == 0 && strings.HasPrefix(cells[0], "#"):
@@ -241,7 +218,7 @@ func (h header) addRow(cells []string, converted bool, add func(Entry) error) (e
 	case len(cells) <= max(h.key, h.value), !every(cells[min(h.columns, len(cells)):], blank):
 		return fmt.Errorf("the row has %d cells, and the header has %d", len(cells), h.columns)
 	}
-	e := Entry{Key: strings.TrimSpace(cells[h.key]), Value: []byte(cells[h.value]), Converted: converted}
+	e := Entry{Key: strings.TrimSpace(cells[h.key]), Value: []byte(cells[h.value])}
 	if strings.EqualFold(e.Key, "key") && strings.EqualFold(cells[h.value], "value") { // the header of a joined file
 		return nil
 	}

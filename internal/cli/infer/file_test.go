@@ -31,8 +31,8 @@ func TestFileForms(t *testing.T) {
 		"key\tvalue\na\t{\"x\":\"é}\"}\nb\t007\n",
 	} {
 		windows := strings.ReplaceAll(text, "\n", "\r\n")
-		ansi := strings.NewReplacer("é", "\xe9", "\ufeff", "").Replace(windows)
-		for _, text := range []string{text, ansi, strings.ReplaceAll(text, "\n", "\r"), "\ufeff" + windows, testkit.Value(unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String(windows))} {
+		wide := testkit.Value(unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String(windows))
+		for _, text := range []string{text, strings.ReplaceAll(text, "\n", "\r"), "\ufeff" + windows, wide} {
 			if got, err := readText(text); err != nil || got != `a={"x":"é}"};b=007;` {
 				t.Errorf("%q: %s, %v", text, got, err)
 			}
@@ -61,8 +61,17 @@ func TestFileErrors(t *testing.T) {
 	}
 }
 
-func TestOneByteOfAnotherEncoding(t *testing.T) {
-	if got, err := readText("key,value\na,größe \x80"); got != "a=größe €;" {
-		t.Errorf("%s, %v", got, err)
+func TestAnotherEncodingIsRefused(t *testing.T) {
+	for _, lines := range []int{1, sniffBytes} {
+		for _, text := range []string{
+			"key,value\n" + strings.Repeat("a,1\n", lines) + "K\xf6ln,1\n",
+			"key,value\n" + strings.Repeat("a,1\n", lines-1) + "b,\"\nK\xf6ln\"\n",
+			"\n" + strings.Repeat(`{"key":"a","value":1}`+"\n", lines) + "{\"key\":\"K\xf6ln\",\"value\":1}",
+		} {
+			want := fmt.Sprintf("line %d: the text is not UTF-8; save it as UTF-8", lines+2)
+			if _, err := readText(text); err == nil || err.Error() != want {
+				t.Errorf("%.40q: got %v, want %s", text, err, want)
+			}
+		}
 	}
 }

@@ -28,8 +28,6 @@ type Entry struct {
 	Key     string
 	Value   []byte
 	Deleted bool
-	// Converted is true if a file had it in Windows-1252, or in an encoding that was taken for that.
-	Converted bool
 }
 
 // Sample selects entries in bounded memory. It keeps those with the lowest hashes of their keys, and the first few with

@@ -3,98 +3,89 @@
 package textin
 
 import (
-	"bufio"
 	"bytes"
-	"encoding/binary"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"os"
-	"unicode/utf16"
-	"unicode/utf8"
 
+	"golang.org/x/text/encoding"
+	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
 )
-
-// ErrEncoding matches input that can't be converted to UTF-8.
-var ErrEncoding = errors.New("save it as UTF-8")
 
 // BOM is the byte order mark of UTF-8.
 const BOM = "\xef\xbb\xbf"
 
-// Open consumes the byte order mark of r and returns the rest as UTF-8, with the name of the marked encoding. Input without
-// a mark is returned as it is, with an empty name.
-func Open(r *bufio.Reader) (text io.Reader, encoding string, err error) {
-	// One byte at a time, so that a short first line of a pipe is not held back.
-	consume := func(mark string) bool {
-		for n := 1; n <= len(mark); n++ {
-			var b []byte
-			if err == nil || n <= r.Buffered() {
-				var failed error
-				if b, failed = r.Peek(n); failed != nil {
-					err = failed
-				}
-			}
-			if string(b) != mark[:n] {
-				return false
-			}
-		}
-		_, _ = r.Discard(len(mark)) // they are buffered
-		return true
-	}
-	switch {
-	case consume(BOM):
-		return r, "UTF-8", nil
-	case consume("\xff\xfe\x00\x00"), consume("\x00\x00\xfe\xff"):
-		return nil, "", fmt.Errorf("the text is UTF-32; %w", ErrEncoding)
-	case consume("\xff\xfe"):
-		return &utf16Reader{r: r, order: binary.LittleEndian}, "UTF-16", nil
-	case consume("\xfe\xff"):
-		return &utf16Reader{r: r, order: binary.BigEndian}, "UTF-16", nil
-	case errors.Is(err, io.EOF): // a terminal reports its end only once
-		return io.LimitReader(r, int64(r.Buffered())), "", nil
-	}
-	return r, "", err
+// EncodingError reports bytes that are no text. It does not quote them. Line counts from 1.
+type EncodingError struct {
+	Line   int
+	Reason string
 }
 
-// utf16Reader converts UTF-16 to UTF-8. Unlike the decoder of x/text, it fails on damaged input instead of writing U+FFFD.
-type utf16Reader struct {
-	r     io.Reader
-	order binary.ByteOrder
-	buf   [4]byte
-	rest  []byte // of the current character
+func (e *EncodingError) Error() string { return fmt.Sprintf("line %d: %s", e.Line, e.Reason) }
+
+const (
+	notUTF8  = "the text is not UTF-8; save it as UTF-8"
+	notUTF16 = "the text has the byte order mark of UTF-16 but is not valid UTF-16; save it as UTF-8"
+	hasNUL   = "the text has NUL bytes, like UTF-32, or UTF-16 without a byte order mark; save it as UTF-8"
+)
+
+// IsUTF16 reports whether b begins with a byte order mark of UTF-16.
+func IsUTF16(b []byte) bool {
+	return bytes.HasPrefix(b, []byte("\xff\xfe")) || bytes.HasPrefix(b, []byte("\xfe\xff"))
 }
 
-var errUTF16 = fmt.Errorf("the text has the byte order mark of UTF-16 but is not valid UTF-16; %w", ErrEncoding)
+// NewReader returns the text of r, which is UTF-8 or has a byte order mark, as UTF-8 without the mark. The text ends
+// with an *EncodingError at the first byte that is no text. The first read waits for three bytes.
+func NewReader(r io.Reader) io.Reader { return transform.NewReader(r, newDecoder()) }
 
-func (u *utf16Reader) Read(b []byte) (int, error) {
-	if len(u.rest) == 0 {
-		c, err := u.unit()
-		if err != nil {
-			return 0, err
-		}
-		if utf16.IsSurrogate(c) {
-			low, err := u.unit()
-			if c = utf16.DecodeRune(c, low); err != nil || c == utf8.RuneError {
-				return 0, errUTF16
-			}
-		}
-		u.rest = utf8.AppendRune(u.buf[:0], c)
+// Decode is NewReader for a whole text.
+func Decode(b []byte) ([]byte, error) {
+	text, _, err := transform.Bytes(newDecoder(), b)
+	if err != nil {
+		return nil, err
 	}
-	n := copy(b, u.rest)
-	u.rest = u.rest[n:]
-	return n, nil
+	return text, nil
 }
 
-func (u *utf16Reader) unit() (rune, error) {
-	_, err := io.ReadFull(u.r, u.buf[:2])
-	if errors.Is(err, io.ErrUnexpectedEOF) {
-		err = errUTF16
+// decoder adds the errors that x/text lacks: it passes NUL, and writes U+FFFD for damaged UTF-16.
+type decoder struct {
+	transform.Transformer
+	hasBegun, isUTF16 bool
+	lfs, crs          int
+}
+
+func newDecoder() *decoder {
+	// The validator is not BOMOverride's fallback, since that is not used after the mark of UTF-8.
+	return &decoder{Transformer: transform.Chain(unicode.BOMOverride(transform.Nop), encoding.UTF8Validator)}
+}
+
+func (d *decoder) Transform(dst, src []byte, atEOF bool) (written, read int, err error) {
+	written, read, err = d.Transformer.Transform(dst, src, atEOF)
+	if !d.hasBegun {
+		d.hasBegun, d.isUTF16 = read > 0, IsUTF16(src)
 	}
-	return rune(u.order.Uint16(u.buf[:])), err
+	text, reason := dst[:written], ""
+	if errors.Is(err, encoding.ErrInvalidUTF8) {
+		reason = notUTF8
+	}
+	if before, _, found := bytes.Cut(text, []byte("\ufffd")); found && d.isUTF16 {
+		text, reason = before, notUTF16
+	}
+	if before, _, found := bytes.Cut(text, []byte{0}); found {
+		text, reason = before, hasNUL
+	}
+	d.lfs, d.crs = d.lfs+bytes.Count(text, []byte("\n")), d.crs+bytes.Count(text, []byte("\r"))
+	if reason != "" {
+		err = &EncodingError{Line: 1 + cmp.Or(d.lfs, d.crs), Reason: reason}
+	}
+	return len(text), read, err
 }
 
-// WithLF returns r with LF for each line end: CRLF, also with repeated CRs, or a CR alone.
+// WithLF returns r with LF for each line end: CRLF, also with repeated CRs, or a CR alone, which
+// bufio.ScanLines does not take for one.
 func WithLF(r io.Reader) io.Reader { return transform.NewReader(r, new(lineEnds)) }
 
 // lineEnds holds CRs back until the next byte shows whether they are line ends of their own.
@@ -116,20 +107,6 @@ func (l *lineEnds) Transform(dst, src []byte, atEOF bool) (written, read int, er
 		}
 	}
 	return written, read, nil
-}
-
-// Decode is Open for a whole text. The result may be b itself.
-func Decode(b []byte) ([]byte, error) {
-	text, encoding, err := Open(bufio.NewReaderSize(bytes.NewReader(b), 64))
-	switch {
-	case err != nil:
-		return nil, err
-	case encoding != "":
-		return io.ReadAll(text)
-	case bytes.IndexByte(b[:min(len(b), 2)], 0) >= 0:
-		return nil, fmt.Errorf("the text has NUL bytes, like UTF-16 without a byte order mark; %w", ErrEncoding)
-	}
-	return b, nil
 }
 
 const maxFile = 16 << 20

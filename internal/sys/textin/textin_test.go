@@ -3,22 +3,46 @@ package textin
 import (
 	"encoding/json"
 	"errors"
+	"io"
 	"strings"
 	"testing"
+	"testing/iotest"
 )
 
-func TestDecode(t *testing.T) {
-	for in, want := range map[string]string{
-		"": "", "a": "a", "\xef": "\xef", "caf\xe9": "caf\xe9", BOM + "é": "é", "\xff\xfe": "",
-		"\xff\xfe\xe9\x00\x3d\xd8\x00\xde": "é😀", "\xfe\xff\x00\xe9\xd8\x3d\xde\x00": "é😀",
-	} {
-		if got, err := Decode([]byte(in)); err != nil || string(got) != want {
-			t.Errorf("%q: got %q, %v, want %q", in, got, err, want)
+// decodings returns what Decode makes of a text, and what NewReader does if the text arrives byte by byte.
+func decodings(in string) (results [2]string) {
+	show := func(text []byte, err error) string {
+		if err != nil {
+			return err.Error()
 		}
+		return string(text)
 	}
-	for _, in := range []string{"\xff\xfea", "\xff\xfe\x3d\xd8", "\xff\xfe\x3d\xd8a\x00", "\xff\xfe\x00\x00a\x00\x00\x00", "a\x00b\x00"} {
-		if got, err := Decode([]byte(in)); !errors.Is(err, ErrEncoding) {
-			t.Errorf("%q: got %q, %v", in, got, err)
+	slow := NewReader(iotest.OneByteReader(strings.NewReader(in)))
+	return [2]string{show(Decode([]byte(in))), show(io.ReadAll(slow))}
+}
+
+func TestDecode(t *testing.T) {
+	long := strings.Repeat("é😀\n", 5000)
+	for in, want := range map[string]string{
+		"": "", "a": "a", BOM: "", BOM + "é": "é", "\xff\xfe": "", "a\ufffd": "a\ufffd", BOM + long: long,
+
+		"\xff\xfe\xe9\x00\x3d\xd8\x00\xde":                                  "é😀",
+		"\xfe\xff" + strings.Repeat("\x00\xe9\xd8\x3d\xde\x00\x00\n", 5000): long,
+
+		"\xef":                          "line 1: " + notUTF8,
+		BOM + "a\r\ncaf\xe9":            "line 2: " + notUTF8,
+		"a\rb\r\xe9\r":                  "line 3: " + notUTF8,
+		long + "\xe9" + long:            "line 5001: " + notUTF8,
+		"\xff\xfea":                     "line 1: " + notUTF16,
+		"\xff\xfe\n\x00\x3d\xd8":        "line 2: " + notUTF16,
+		"\xff\xfe\x3d\xd8a\x00":         "line 1: " + notUTF16,
+		"\xff\xfe\x00\x00a\x00\x00\x00": "line 1: " + hasNUL,
+		"a\x00\xe9\x00":                 "line 1: " + hasNUL,
+	} {
+		for _, got := range decodings(in) {
+			if got != want {
+				t.Errorf("%.40q: got %.100q, want %.100q", in, got, want)
+			}
 		}
 	}
 }

@@ -124,7 +124,7 @@ func parseGrants(path string, b []byte) ([]Grant, error) {
 	var file struct {
 		Grants []Grant `json:"grants"`
 	}
-	if err := (textin.JSON{Map: "namespaces", Secret: true}).Unmarshal(b, &file); err != nil {
+	if err := (textin.JSON{Secret: true}).Unmarshal(b, &file); err != nil {
 		return nil, fmt.Errorf("auth: %s: %w", path, err)
 	}
 	return file.Grants, nil

@@ -99,7 +99,7 @@ func TestAuthFiles(t *testing.T) {
 		{"", "\ufeff" + good},
 		{"", "\xfe\xff\x00" + strings.Join(strings.Split(good, ""), "\x00")},
 		{"same token", with(grant, grant+","+grant)},
-		{"line 2, column 1: JSON allows no comma", with(grant, grant+",\n")},
+		{"line 1, column 82: JSON allows no comma", with(grant, grant+",\n")},
 		{"line 2, column 1: more text", good + good},
 		{"repeated field", with("Demo", "demo")},
 		{"column 24: unknown field", with(`"token"`, `"secret"`)},

@@ -13,6 +13,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/go-json-experiment/json/jsontext"
+
 	"github.com/typedfold/fold/internal/sys/textin"
 )
 
@@ -36,7 +38,7 @@ func ReadFile(r io.Reader, add func(Entry) error) error {
 	case err != nil && !errors.Is(err, io.EOF):
 		return err
 	case jsonStart.Match(head):
-		return readJSON(in, add)
+		return readJSON(bufio.NewReaderSize(in, maxRecord), add)
 	}
 	return readCSV(in, head, add)
 }
@@ -82,7 +84,7 @@ func unquote(value []byte) []byte {
 
 // readJSON reads objects, which may span lines. It skips comments and the punctuation of an array between them.
 func readJSON(in *bufio.Reader, add func(Entry) error) error {
-	var text []byte
+	d := new(jsontext.Decoder)
 	for line, comment := 1, false; ; {
 		c, _, err := in.ReadRune()
 		switch {
@@ -95,7 +97,9 @@ func readJSON(in *bufio.Reader, add func(Entry) error) error {
 			comment = true
 		case c == '{':
 			var e Entry
-			if text, err = readObject(in, append(text[:0], '{')); err != nil {
+			var text []byte
+			_ = in.UnreadRune() // it was just read
+			if text, err = readObject(in, d); err != nil {
 				break
 			}
 			if e, err = new(record).parse(text); err == nil {
@@ -113,31 +117,33 @@ func readJSON(in *bufio.Reader, add func(Entry) error) error {
 	}
 }
 
-// readObject appends the input up to the brace that closes the current object.
-func readObject(in *bufio.Reader, text []byte) ([]byte, error) {
-	for depth, quoted, escaped := 1, false, false; depth > 0; {
-		c, err := in.ReadByte()
+// readObject returns the next JSON value, which is valid until the next read. A decoder that read from in by itself
+// would take what follows the value too.
+func readObject(in *bufio.Reader, d *jsontext.Decoder) ([]byte, error) {
+	for size := in.Buffered(); ; size = min(2*size, maxRecord) {
+		text, readErr := in.Peek(size)
+		resetDecoder(d, text)
+		object, err := d.ReadValue()
+		bad, isBad := errors.AsType[*jsontext.SyntacticError](err)
 		switch {
-		case errors.Is(err, io.EOF), quoted && c == '\n':
+		case !isBad:
+			_, _ = in.Discard(len(object)) // it is buffered
+			return object, err
+		case !errors.Is(err, io.ErrUnexpectedEOF):
+			return nil, fmt.Errorf("invalid JSON: %w", bad.Err)
+		case errors.Is(readErr, io.EOF):
 			return nil, errors.New("the object lacks a closing brace or quote")
-		case err != nil:
-			return nil, err
-		case len(text) == maxRecord:
+		case readErr != nil:
+			return nil, readErr
+		case size == maxRecord:
 			return nil, fmt.Errorf("the object is not closed within %d MiB", maxRecord>>20)
-		case escaped:
-			escaped = false
-		case c == '"':
-			quoted = !quoted
-		case quoted:
-			escaped = c == '\\'
-		case c == '{':
-			depth++
-		case c == '}':
-			depth--
 		}
-		text = append(text, c)
 	}
-	return text, nil
+}
+
+// resetDecoder makes d read text. It allows repeated names and unpaired surrogates, which stored values may have.
+func resetDecoder(d *jsontext.Decoder, text []byte) {
+	d.Reset(bytes.NewBuffer(text), jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
 }
 
 // header describes the first row of a table.

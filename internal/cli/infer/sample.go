@@ -2,12 +2,16 @@ package infer
 
 import (
 	"bytes"
+	"errors"
+	"io"
 	"maps"
 	"math"
 	"slices"
 	"strings"
 
 	"github.com/cespare/xxhash/v2"
+
+	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/runtime/kv"
@@ -39,6 +43,7 @@ type Sample struct {
 	seen         map[uint64]int
 	branches     map[uint64]int
 	novel        bool // the current entry has a rare trait
+	decoder      jsontext.Decoder
 }
 
 // shelf holds entries up to a number and a size.
@@ -181,41 +186,46 @@ func formOf(text string) (form uint64) {
 	return form
 }
 
-// jsonTraits counts the names and types in a text without parsing it, which would take ten times as long.
+// jsonTraits counts the names and types in a text. It builds no tree, which would take ten times as long.
 func (s *Sample) jsonTraits(place uint64, text []byte) {
+	d := &s.decoder
+	resetDecoder(d, text)
 	parents := append(make([]uint64, 0, 16), place)
-	for i := 0; i < len(text); i++ {
-		start, form := i, uint64(text[i])<<8
-		switch text[i] {
-		case ' ', '\t', '\r', '\n', ',', ':':
-			continue
+	for {
+		var scalar jsontext.Value
+		var err error
+		kind := d.PeekKind()
+		if kind == '"' || kind == '0' {
+			scalar, err = d.ReadValue()
+		} else {
+			_, err = d.ReadToken()
+		}
+		if err != nil {
+			if !errors.Is(err, io.EOF) { // invalid JSON, with one trait for each depth
+				s.trait(mix(parents[0], '}'), uint64(len(parents)))
+			}
+			return
+		}
+
+		form := uint64(kind) << 8
+		switch kind {
 		case '}', ']':
-			place, parents = parents[len(parents)-1], parents[:max(1, len(parents)-1)]
+			place, parents = parents[len(parents)-1], parents[:len(parents)-1]
 			continue
 		case '{', '[':
 			parents = append(parents, place)
+		case '0':
+			form = formOf(rowcodec.AsString(scalar))
 		case '"':
-			for i++; i < len(text) && text[i] != '"'; i++ {
-				if text[i] == '\\' {
-					i++
-				}
-			}
-			if rest := bytes.TrimLeft(text[min(i+1, len(text)):], " "); len(rest) > 0 && rest[0] == ':' {
-				place = s.trait(mix(parents[len(parents)-1], '{'), xxhash.Sum64(text[start:i]))
+			parent, tokens := d.StackIndex(d.StackDepth())
+			if isName := parent == '{' && tokens%2 == 1; isName {
+				place = s.trait(mix(parents[len(parents)-1], '{'), xxhash.Sum64(scalar))
 				continue
 			}
-			if i < len(text) && text[i-1] == 'Z' { // perhaps a time
+			if bytes.HasSuffix(scalar, []byte(`Z"`)) { // perhaps a time
 				form++
-			}
-		default:
-			for i+1 < len(text) && strings.IndexByte(",]} \t\r\n", text[i+1]) < 0 {
-				i++
-			}
-			if text[start] <= '9' {
-				form = formOf(rowcodec.AsString(text[start : i+1]))
 			}
 		}
 		s.trait(mix(place, ':'), form|uint64(len(parents))<<16)
 	}
-	s.trait(mix(parents[0], '}'), uint64(len(parents))) // more than one if the text is cut off
 }

@@ -6,11 +6,17 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
+	"io"
+	"regexp"
 	"strconv"
 	"strings"
-	"unicode/utf16"
 	"unicode/utf8"
+
+	jsonv2 "github.com/go-json-experiment/json"
+	"github.com/go-json-experiment/json/jsontext"
+	jsonv1 "github.com/go-json-experiment/json/v1"
+	"golang.org/x/text/encoding"
+	"golang.org/x/text/transform"
 )
 
 // JSON decodes one JSON value strictly. It refuses invalid UTF-8, unpaired surrogates, and repeated or unknown fields. The
@@ -18,8 +24,6 @@ import (
 type JSON struct {
 	// Raw names a field whose value is kept as written, so only its syntax is checked.
 	Raw string
-	// Map names a field whose keys are case-sensitive.
-	Map string
 	// MaxItems limits the total number of items in the arrays of a name. It is checked before they are allocated.
 	MaxItems map[string]int
 	// Secret keeps all parts of the input out of errors.
@@ -50,187 +54,137 @@ func (j JSON) detail(text string) string {
 	return fmt.Sprintf(" %.100s", text)
 }
 
-// Unmarshal checks b and decodes it into v.
+// Unmarshal checks b and decodes it into v. The names of a struct's fields match in any case.
 func (j JSON) Unmarshal(b []byte, v any) error {
 	if err := j.Check(b); err != nil {
 		return err
 	}
-	d := json.NewDecoder(bytes.NewReader(b))
-	d.DisallowUnknownFields()
-	err := d.Decode(v)
-	if err == nil {
-		return nil
+	options := jsonv2.JoinOptions(jsonv2.RejectUnknownMembers(true),
+		jsonv2.MatchCaseInsensitiveNames(true), jsonv1.MatchCaseSensitiveDelimiter(true))
+	if j.Raw != "" { // Check has been strict with all other values
+		options = jsonv2.JoinOptions(options, jsonv2.WithUnmarshalers(jsonv2.UnmarshalFromFunc(readAsWritten)))
 	}
-	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-		return errorAt(b, int(wrong.Offset)-1, "wrong type of value"+j.detail("for "+cmp.Or(wrong.Field, "an object")+": "+wrong.Value))
-	}
-	if name, ok := strings.CutPrefix(err.Error(), "json: unknown field "); ok { // it has no type and no offset
-		at := bytes.Index(b, []byte(name+":"))
-		if at < 0 {
-			at = bytes.Index(b, []byte(name))
-		}
-		return errorAt(b, at, "unknown field"+j.detail(name))
-	}
-	return errors.New("invalid value" + j.detail("("+err.Error()+")"))
+	return j.explain(b, jsonv2.Unmarshal(b, v, options))
+}
+
+// readAsWritten reads a value that may have repeated fields and unpaired surrogates.
+func readAsWritten(d *jsontext.Decoder, raw *json.RawMessage) error {
+	return jsonv2.UnmarshalDecode(d, (*jsontext.Value)(raw),
+		jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
 }
 
 // Check returns a *JSONError for the mistakes that can be found without a Go type.
 func (j JSON) Check(b []byte) error {
-	if !utf8.Valid(b) {
-		for i := 0; ; {
-			c, n := utf8.DecodeRune(b[i:])
-			if c == utf8.RuneError && n == 1 {
-				return errorAt(b, i, "the text is not UTF-8")
-			}
-			i += n
-		}
+	if _, valid, err := transform.Bytes(encoding.UTF8Validator, b); err != nil {
+		return errorAt(b, valid, "the text is not UTF-8")
 	}
-	if !json.Valid(b) {
-		return j.syntaxError(b)
+	c := counter{JSON: j, b: b, d: jsontext.NewDecoder(bytes.NewBuffer(b)), items: map[string]int{}}
+	if err := c.value(""); err != nil {
+		return j.explain(b, err)
 	}
-	w := walker{JSON: j, b: b, items: map[string]int{}}
-	return w.value("", false)
+	if rest := bytes.TrimLeft(c.d.UnreadBuffer(), space); len(rest) > 0 {
+		return errorAt(b, len(b)-len(rest), cmp.Or(commonMistake(rest), "more text after the JSON value"))
+	}
+	return nil
 }
 
-func (j JSON) syntaxError(b []byte) error {
-	bad, ok := errors.AsType[*json.SyntaxError](json.Unmarshal(b, new(struct{})))
-	if !ok || strings.HasPrefix(bad.Error(), "unexpected end") {
+const space = " \t\r\n"
+
+// explain rewords an error of the JSON library, whose own text quotes the input.
+func (j JSON) explain(b []byte, err error) error {
+	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return errorAt(b, len(b), "unexpected end of JSON")
 	}
-	at := max(int(bad.Offset)-1, 0)
-	before := bytes.TrimSpace(b[:at])
-	switch c := b[at]; {
-	case (c == ']' || c == '}') && bytes.HasSuffix(before, []byte(",")):
-		return errorAt(b, at, "JSON allows no comma before a closing bracket")
-	case c == '/' || c == '#':
-		return errorAt(b, at, "JSON allows no comments")
-	case c == 0:
-		return errorAt(b, at, "a NUL byte, as in UTF-16; save the text as UTF-8")
-	case json.Valid(before):
-		return errorAt(b, at, "more text after the JSON value")
+	if bad, ok := errors.AsType[*jsontext.SyntacticError](err); ok {
+		at := min(int(bad.ByteOffset), len(b))
+		if errors.Is(err, jsontext.ErrDuplicateName) {
+			return errorAt(b, at, "repeated field"+j.detail(strconv.Quote(bad.JSONPointer.LastToken())))
+		}
+		return errorAt(b, at, cmp.Or(commonMistake(b[at:]), "invalid JSON"+j.detail("("+bad.Err.Error()+")")))
 	}
-	return errorAt(b, at, "invalid JSON"+j.detail("("+bad.Error()+")"))
+	if bad, ok := errors.AsType[*jsonv2.SemanticError](err); ok {
+		at := int(bad.ByteOffset)
+		if errors.Is(err, jsonv2.ErrUnknownName) {
+			return errorAt(b, at, "unknown field"+j.detail(strconv.Quote(bad.JSONPointer.LastToken())))
+		}
+		field, got := cmp.Or(string(bad.JSONPointer), "an object"), cmp.Or(string(bad.JSONValue), bad.JSONKind.String())
+		return errorAt(b, at, "wrong type of value"+j.detail("for "+field+": "+got))
+	}
+	return err
 }
 
-// maxFields bounds the field names that a walker holds.
+// commonMistake names the mistake that text begins with, or returns "". It quotes nothing.
+func commonMistake(text []byte) string {
+	begins := func(pattern string) bool {
+		matches, _ := regexp.Match("^"+pattern, text) // the patterns are valid
+		return matches
+	}
+	switch {
+	case begins(`,\s*[\]}]`):
+		return "JSON allows no comma before a closing bracket"
+	case begins(`[/#]`):
+		return "JSON allows no comments"
+	case begins(`\x00`):
+		return "a NUL byte, as in UTF-16; save the text as UTF-8"
+	case begins(`(?i)\\ud[89a-f][0-9a-f]{2}`):
+		return "half of a surrogate pair, which has no form in UTF-8"
+	}
+	return ""
+}
+
+// maxFields bounds the names of one object, which the decoder holds to find repeated ones.
 const maxFields = 1 << 16
 
-// walker walks a text that json.Valid has accepted, which also bounds its depth.
-type walker struct {
+// counter enforces MaxItems and maxFields. Its decoder checks the syntax, and bounds the depth.
+type counter struct {
 	JSON
-	b      []byte
-	at     int
-	fields []field // of the objects that are open
-	items  map[string]int
+	b     []byte
+	d     *jsontext.Decoder
+	items map[string]int
 }
 
-type field struct {
-	name string
-	at   int
-}
-
-// peek skips space and separators, and returns the next byte.
-func (w *walker) peek() byte {
-	for w.b[w.at] <= ' ' || w.b[w.at] == ',' || w.b[w.at] == ':' {
-		w.at++
+// value reads the value of the named field.
+func (c *counter) value(name string) error {
+	if c.Raw != "" && name == c.Raw {
+		return readAsWritten(c.d, new(json.RawMessage))
 	}
-	return w.b[w.at]
-}
-
-// value walks the value of the named field. A raw one is only skipped.
-func (w *walker) value(name string, raw bool) error {
-	switch w.peek() {
-	case '"':
-		return w.text(raw)
-	case '{':
-		return w.object(name, raw)
+	token, err := c.d.ReadToken()
+	switch token.Kind() {
 	case '[':
-		most, limited := w.MaxItems[name]
-		for w.at++; w.peek() != ']'; {
-			if limited {
-				if w.items[name]++; w.items[name] > most {
-					return errorAt(w.b, w.at, fmt.Sprintf("too many %s: at most %d are allowed", name, most))
-				}
-			}
-			if err := w.value("", raw); err != nil {
-				return err
-			}
-		}
-		w.at++
-	default:
-		for w.at < len(w.b) && strings.IndexByte(",]}", w.b[w.at]) < 0 {
-			w.at++
-		}
+		return c.array(name)
+	case '{':
+		return c.object()
 	}
-	return nil
+	return err
 }
 
-func (w *walker) object(name string, raw bool) error {
-	outer := len(w.fields)
-	for w.at++; w.peek() != '}'; {
-		f := field{at: w.at}
-		if err := w.text(raw); err != nil {
+func (c *counter) array(name string) error {
+	most, isLimited := c.MaxItems[name]
+	for c.d.PeekKind() != ']' {
+		if err := c.value(""); err != nil {
 			return err
 		}
-		if !raw {
-			f.name = fieldName(w.b[f.at:w.at], w.Map != "" && name == w.Map)
-			if w.fields = append(w.fields, f); len(w.fields) > maxFields {
-				return errorAt(w.b, f.at, fmt.Sprintf("more than %d fields", maxFields))
-			}
-		}
-		if err := w.value(f.name, raw || w.Raw != "" && f.name == w.Raw); err != nil {
-			return err
-		}
-	}
-	w.at++
-	own := w.fields[outer:]
-	w.fields = w.fields[:outer]
-	slices.SortFunc(own, func(a, b field) int { return cmp.Or(cmp.Compare(a.name, b.name), a.at-b.at) })
-	for i := 1; i < len(own); i++ {
-		if own[i].name == own[i-1].name {
-			return errorAt(w.b, own[i].at, "repeated field"+w.detail(strconv.Quote(own[i].name)))
-		}
-	}
-	return nil
-}
-
-// fieldName unquotes a name. Unless exact, it folds the case as encoding/json does to match the fields of a struct.
-func fieldName(quoted []byte, exact bool) string {
-	name := string(quoted[1 : len(quoted)-1])
-	if !strings.ContainsFunc(name, func(c rune) bool { return c < '_' || c > 'z' }) {
-		return name
-	}
-	var plain string
-	_ = json.Unmarshal(quoted, &plain) // it is valid
-	if exact {
-		return plain
-	}
-	return strings.ToLower(strings.ToUpper(plain))
-}
-
-func (w *walker) text(raw bool) error {
-	b, i := w.b, w.at+1
-	for ; b[i] != '"'; i++ {
-		if b[i] != '\\' {
+		if !isLimited {
 			continue
 		}
-		if c := escaped(b[i:]); !raw && utf16.IsSurrogate(c) {
-			if utf16.DecodeRune(c, escaped(b[i+6:])) == utf8.RuneError {
-				return errorAt(b, i, "half of a surrogate pair, which has no form in UTF-8")
-			}
-			i += 6
+		if c.items[name]++; c.items[name] > most {
+			return errorAt(c.b, int(c.d.InputOffset()), fmt.Sprintf("too many %s: at most %d are allowed", name, most))
 		}
-		i++
 	}
-	w.at = i + 1
-	return nil
+	_, err := c.d.ReadToken()
+	return err
 }
 
-// escaped returns the value of the \uXXXX that b begins with, or 0.
-func escaped(b []byte) rune {
-	if !bytes.HasPrefix(b, []byte(`\u`)) {
-		return 0
+func (c *counter) object() error {
+	for range maxFields + 1 {
+		name, err := c.d.ReadToken()
+		if err != nil || name.Kind() == '}' {
+			return err
+		}
+		// Both conversions are needed to fold the case as Unmarshal does.
+		if err := c.value(strings.ToLower(strings.ToUpper(name.String()))); err != nil {
+			return err
+		}
 	}
-	n, _ := strconv.ParseUint(string(b[2:6]), 16, 16) // it is valid
-	return rune(n)
+	return errorAt(c.b, int(c.d.InputOffset()), fmt.Sprintf("more than %d fields", maxFields))
 }

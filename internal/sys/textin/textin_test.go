@@ -47,7 +47,7 @@ func TestDecode(t *testing.T) {
 	}
 }
 
-var strict = JSON{Raw: "raw", Map: "map", MaxItems: map[string]int{"items": 2}}
+var strict = JSON{Raw: "raw", MaxItems: map[string]int{"items": 2}}
 
 // samples maps JSON to a part of its error, or to "" if it is valid.
 var samples = map[string]string{
@@ -57,14 +57,22 @@ var samples = map[string]string{
 	"{\n\"text\":\"é\xe9\"}":                       "line 2, column 10: the text is not UTF-8",
 	`{"text":"\ud800"}`:                            "surrogate",
 	`{"text":"\ude00\ud83d"}`:                      "surrogate",
-	`{"text":"a","raw":{},"T\u0065xt":"b"}`:        `column 22: repeated field "text"`,
+	`{"text":"a","raw":{},"T\u0065xt":"b"}`:        `column 22: repeated field "Text"`,
 	`{"map":{"a":1,"a":2}}`:                        "repeated field",
 	`{"ITEMſ":[1,2,3]}`:                            "too many items",
-	"{\"items\":[1,\n]}":                           "line 2, column 1: JSON allows no comma",
+	"{\"items\":[1,\n]}":                           "line 1, column 12: JSON allows no comma",
+	`{"te_xt":"a"}`:                                "unknown field",
+	`{"text":"a",}`:                                "no comma",
+	`{"text":"a" /* c */}`:                         "no comments",
+	`{"raw":{"a":}}`:                               "invalid JSON",
+	"{\"raw\":\"\xe9\"}":                           "not UTF-8",
+	`{"raw":1,"text":"\ud800"}`:                    "surrogate",
+	`{"text":"a"`:                                  "unexpected end",
+	strings.Repeat("[", 1<<20):                     "max depth",
 	"// c\n{}":                                     "no comments",
 	`{}}`:                                          "more text after",
 	"{\n\"txt\":1}":                                `line 2, column 1: unknown field "txt"`,
-	`{"text":1}`:                                   "wrong type of value for Text: number",
+	`{"text":1}`:                                   "wrong type of value for /text: number",
 	``:                                             "unexpected end",
 }
 
@@ -77,7 +85,23 @@ func TestJSON(t *testing.T) {
 			Items []int
 		}
 		if err := strict.Unmarshal([]byte(in), &v); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
-			t.Errorf("%q: got %v, want %q", in, err, want)
+			t.Errorf("%.80q: got %v, want %q", in, err, want)
+		}
+	}
+}
+
+func TestSecretInputReachesNoError(t *testing.T) {
+	for _, in := range []string{
+		`{"QQ":1}`, `{"map":{"QQ":1,"QQ":1}}`, `{"map":{"QQ":"QQ"}}`, `{"text":QQ}`, `{"text":"\QQ"}`, `{}QQ`,
+		`{"text":"QQ\ud800QQ"}`, `{"text":"QQ`, `"QQ"`, `{"map":{"a":7777777777777777777777}}`, `{QQ:1}`,
+	} {
+		var v struct {
+			Text string
+			Map  map[string]int
+		}
+		err := JSON{Secret: true}.Unmarshal([]byte(in), &v)
+		if bad, ok := errors.AsType[*JSONError](err); !ok || strings.ContainsAny(bad.Reason, "Q7") {
+			t.Errorf("%s: got %v, want a JSONError that quotes nothing", in, err)
 		}
 	}
 }

@@ -96,7 +96,8 @@ A batch is sent when it is full or the input ends. For an input with pauses, --l
 				return cli.Usage("", "--linger must not be negative, got %v", f.linger)
 			}
 			in := p.in
-			if f.input != "" && f.input != "-" {
+			isFile := f.input != "" && f.input != "-"
+			if isFile {
 				file, err := os.Open(f.input)
 				if err != nil {
 					return cli.Usage("", "--input: %w", err)
@@ -115,6 +116,9 @@ A batch is sent when it is full or the input ends. For an input with pauses, --l
 				err = a.plain(c.Context())
 			}
 			stop()
+			if isFile && errors.As(err, new(*inputError)) {
+				err = fmt.Errorf("%s: %w", f.input, err)
+			}
 			if err != nil {
 				return &partialError{a.done, err}
 			}

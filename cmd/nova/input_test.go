@@ -154,3 +154,13 @@ func TestControlCharactersDoNotReachATerminal(t *testing.T) {
 		t.Errorf("%+v, %v", rec, err)
 	}
 }
+
+func TestAMistakeInAFileNamesIt(t *testing.T) {
+	t.Parallel()
+	w := serve(t)
+	w.ok(t, "", "create", addr)
+	file := filepath.Join(t.TempDir(), "records.jsonl")
+	testkit.Must(t, os.WriteFile(file, []byte("{\"body_text\":\"K\xf6ln\"}\n"), 0o600))
+	failed := w.fails(t, cli.ExitUsage, "", "append", addr, "--format", "json", "--input", file)
+	holds(t, failed.Error, file+": line 1: column 16: the text is not UTF-8")
+}

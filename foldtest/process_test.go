@@ -37,8 +37,8 @@ func wantPage(t *testing.T, n *fold.Node, path string, texts ...string) {
 func wantAlert(t *testing.T, n *fold.Node, alert string, want bool) {
 	t.Helper()
 	s := n.Status()
-	if slices.Contains(problem.Names(&s, time.Now()), alert) != want {
-		t.Errorf("problems %v; want %s: %v", problem.Of(&s, time.Now()), alert, want)
+	if slices.Contains(problem.Names(s.Conditions(time.Now())), alert) != want {
+		t.Errorf("problems %v; want %s: %v", problem.Of(s.Conditions(time.Now())), alert, want)
 	}
 }
 

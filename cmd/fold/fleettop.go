@@ -42,7 +42,7 @@ func causesOf(n fleet.Node) (causes []cause) {
 		return []cause{{troubled, "in another account", ""}}
 	}
 	for _, p := range n.Problems {
-		row := problem.Named(p)
+		row := problem.Named(p, runtime.Status{}.Conditions(time.Time{}))
 		c := cause{troubled, row.Short, row.Alert}
 		if row.Bars&(condition.StrictlyReady|condition.Live) != 0 {
 			c.health = unready

@@ -17,7 +17,6 @@ import (
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/fold/condition"
 	"github.com/typedfold/fold/internal/fold/owners"
-	"github.com/typedfold/fold/internal/node/problem"
 	share "github.com/typedfold/fold/internal/store/progress"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/sys/human"
@@ -204,13 +203,13 @@ func (t *target) printFold(out io.Writer, f *foldhttp.FoldReport) {
 	}
 	cli.Line(w, "  busy", busyText(f, now))
 	for _, e := range f.Elections {
-		cli.Line(w, "  election", owners.ElectionLabel(e.Name)+": "+problem.Election(e))
+		cli.Line(w, "  election", owners.ElectionLabel(e.Name)+": "+e.Summary())
 	}
-	cli.Line(w, "  sessions", problem.Sessions(f.Sessions))
+	cli.Line(w, "  sessions", f.Sessions.Summary())
 	for _, r := range f.Reconcilers {
-		cli.Line(w, "  reconcile", r.Table+": "+problem.Reconciler(r, now))
+		cli.Line(w, "  reconcile", r.Table+": "+r.Summary(now))
 		for _, failure := range r.FailingKeys {
-			cli.Line(w, "    failing", problem.ReconcileFailure(failure))
+			cli.Line(w, "    failing", failure.Summary())
 		}
 	}
 	disk := fmt.Sprintf("%s, %s", f.Store.Path, human.Bytes(f.Store.DiskBytes))

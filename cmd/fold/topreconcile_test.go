@@ -17,9 +17,9 @@ func TestTopShowsKeysThatFailToReconcile(t *testing.T) {
 		{Key: "domain.a", Attempts: 3, Error: "refused"},
 		{Key: "domain.b", Attempts: 1, Error: "\x1b[2J"},
 	}}}
-	report.Problems = []foldhttp.Problem{foldhttp.Problem(problem.Of(&report.Status, time.Now())[0])}
+	report.Problems = []foldhttp.Problem{foldhttp.Problem(problem.Of(report.Status.Conditions(time.Now()))[0])}
 	one := target{Report: &foldhttp.Report{Folds: []foldhttp.FoldReport{report}}}
-	lines, _ := fleetFrame{Nodes: []fleet.Node{{Name: "a", Problems: problem.Names(&report.Status, time.Now())}}}.lines(lineWidth)
+	lines, _ := fleetFrame{Nodes: []fleet.Node{{Name: "a", Problems: problem.Names(report.Status.Conditions(time.Now()))}}}.lines(lineWidth)
 	table, _ := topTable(topLines([]target{one}, []target{{}}), 0).Lines()
 	lines = append(lines, table...)
 	var details strings.Builder

@@ -11,7 +11,6 @@ import (
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/fold/owners"
-	"github.com/typedfold/fold/internal/node/problem"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/fleet"
 )
@@ -86,7 +85,7 @@ func (f fleetFrame) addRoles(width int, add func(h health, format string, args .
 			inDoubt = append(inDoubt, n.Name)
 		}
 	}
-	if text := problem.Sessions(sum); text != "" {
+	if text := sum.Summary(); text != "" {
 		add(healthy, "sessions: %s", text)
 	}
 	if len(inDoubt) > 0 {

@@ -11,7 +11,6 @@ import (
 	h "maragu.dev/gomponents/html"
 
 	"github.com/typedfold/fold/internal/fold/owners"
-	"github.com/typedfold/fold/internal/node/problem"
 	"github.com/typedfold/fold/internal/sys/human"
 	ui "github.com/typedfold/fold/internal/sys/statuspage"
 	runtime "github.com/typedfold/fold/runtime"
@@ -46,7 +45,7 @@ func (c card) overview() g.Group {
 }
 
 func (c card) html(now time.Time) g.Node {
-	sessions := problem.Sessions(c.Sessions)
+	sessions := c.Sessions.Summary()
 	return h.Section(h.Class("card "+c.Tone), h.ID(fmt.Sprint("fold-", c.ID)),
 		h.Header(
 			h.H2(g.Text(c.Name)),
@@ -175,7 +174,7 @@ func (c card) storeFacts() (facts g.Group) {
 
 func electionCells(e runtime.ElectionStatus) g.Group {
 	return g.Group{
-		h.Td(ui.Code(visible(owners.ElectionLabel(e.Name)))), ui.Td(visible(problem.Election(e))),
+		h.Td(ui.Code(visible(owners.ElectionLabel(e.Name)))), ui.Td(visible(e.Summary())),
 		ui.Td(human.Count(e.Terms), ui.WideNum), ui.Td(human.Count(e.WorkFailures), ui.WideNum),
 	}
 }
@@ -188,7 +187,7 @@ func reconcilerSection(r runtime.ReconcileStatus, now time.Time) g.Node {
 		}
 	}
 	return titled("Reconcile of "+r.Table,
-		h.P(g.Text(visible(problem.Reconciler(r, now)))),
+		h.P(g.Text(visible(r.Summary(now)))),
 		g.If(len(r.FailingKeys) > 0, ui.Scroll(ui.Table(r.FailingKeys, cells,
 			ui.Th("Key"), ui.Th("Error"), ui.Th("Attempts", ui.Num), ui.Th("Failing for", ui.WideNum)))))
 }

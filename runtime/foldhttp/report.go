@@ -78,7 +78,7 @@ func (s *Server) report(targets []foldprom.Target) Report {
 }
 
 func problemsOf(f *FoldReport, now time.Time) (all []Problem) {
-	for _, p := range problem.Of(&f.Status, now) {
+	for _, p := range problem.Of(f.Status.Conditions(now)) {
 		all = append(all, Problem(p))
 	}
 	if e := f.Export; e != nil && (e.AtRisk || e.Failures > 0) {

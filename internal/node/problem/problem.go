@@ -5,11 +5,9 @@ package problem
 import (
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/typedfold/fold/internal/fold/condition"
 	"github.com/typedfold/fold/internal/fold/failure"
-	runtime "github.com/typedfold/fold/runtime"
 )
 
 // Problem is foldhttp.Problem. Text and Hint may quote an error or a path, so they stay on the node.
@@ -21,9 +19,9 @@ func Runbook(alert string) string {
 }
 
 // shown returns the conditions that an operator should look at.
-func shown(f *runtime.Status, now time.Time) (all []condition.State) {
+func shown(states []condition.State) (all []condition.State) {
 	delayed := false
-	for _, c := range f.Conditions(now) {
+	for _, c := range states {
 		if len(c.Findings) == 0 || c.Alert == "" || c.Delays && delayed {
 			continue
 		}
@@ -32,9 +30,9 @@ func shown(f *runtime.Status, now time.Time) (all []condition.State) {
 	return all
 }
 
-// Of returns the problems of a fold, the most urgent one first.
-func Of(f *runtime.Status, now time.Time) (all []Problem) {
-	for _, c := range shown(f, now) {
+// Of returns the problems among the conditions of a fold, the most urgent one first.
+func Of(states []condition.State) (all []Problem) {
+	for _, c := range shown(states) {
 		for _, found := range c.Findings {
 			all = append(all, Problem{Alert: c.Alert, Text: found.Text, Hint: found.Hint, Runbook: Runbook(c.Alert)})
 		}
@@ -43,8 +41,8 @@ func Of(f *runtime.Status, now time.Time) (all []Problem) {
 }
 
 // Names returns the alerts of a fold's problems, with no text that must stay on the node. A detail follows a colon.
-func Names(f *runtime.Status, now time.Time) (names []string) {
-	for _, c := range shown(f, now) {
+func Names(states []condition.State) (names []string) {
+	for _, c := range shown(states) {
 		for _, found := range c.Findings {
 			names = append(names, strings.TrimSuffix(nameOf(c.Row)+": "+found.Detail, ": "))
 		}
@@ -59,16 +57,16 @@ func nameOf(r condition.Row) string {
 	return r.Alert
 }
 
-// Named returns the condition for a result of Names, with the detail added to Short. One that only a newer node knows is
-// described by its name.
-func Named(name string) condition.Row {
+// Named returns the condition for a result of Names, with the detail added to Short. One that is not among
+// known, as of a newer node, is described by its name.
+func Named(name string, known []condition.State) condition.Row {
 	if alert, ok := strings.CutSuffix(name, ": "+failure.Render); ok { // it shares the alert of the side buckets
 		return condition.Row{Alert: alert, Short: "Render fails"}
 	}
 	if alert, ok := strings.CutSuffix(name, ": "+failure.Store); ok {
 		return condition.Row{Alert: alert, Short: "store was removed"}
 	}
-	for _, c := range (runtime.Status{}).Conditions(time.Time{}) {
+	for _, c := range known {
 		detail, ok := strings.CutPrefix(name, nameOf(c.Row))
 		if ok && c.Alert != "" && (detail == "" || detail[0] == ':') {
 			c.Short += detail

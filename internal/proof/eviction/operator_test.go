@@ -275,7 +275,7 @@ func TestBusyKeyIsReportedButRefusesNoWrite(t *testing.T) {
 		f.wantReport(m, true, 0)
 
 		var hints string
-		for _, p := range problem.Of(new(m.db.Status()), time.Now()) {
+		for _, p := range problem.Of(m.db.Status().Conditions(time.Now())) {
 			hints += p.Hint
 		}
 		if !strings.Contains(hints, "maximum value size") || !strings.Contains(hints, "fold confirm") {

@@ -41,7 +41,7 @@ func TestAFailedCommitSaysThatBatchesAreOff(t *testing.T) {
 		wantProblem := func(when string, want bool) {
 			t.Helper()
 			status := db.Node.Status()
-			problems := problem.Of(&status, time.Now())
+			problems := problem.Of(status.Conditions(time.Now()))
 			found := len(problems) == 1 && strings.Contains(problems[0].Hint, command)
 			if found != want || len(problems) > 0 && !want {
 				t.Errorf("%s: got the problems %+v, want one about batches: %v", when, problems, want)

@@ -51,7 +51,7 @@ func (l *keptLog) warnings() int {
 
 func problemsOf(s fold.Status) []string {
 	s.Store.TotalBytes = 0
-	return problem.Names(&s, time.Now())
+	return problem.Names(s.Conditions(time.Now()))
 }
 
 func putSites(t *testing.T, db *nodetest.DB, numbers ...int) {

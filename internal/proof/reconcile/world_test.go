@@ -149,7 +149,7 @@ func (w *world) wantPage(path string, texts ...string) {
 }
 
 func (w *world) alerts() bool {
-	return slices.Contains(problem.Names(new(w.Status()), time.Now()), "FoldReconcileFailing")
+	return slices.Contains(problem.Names(w.Status().Conditions(time.Now())), "FoldReconcileFailing")
 }
 
 // stamp gives a row a status that differs each time.

@@ -1,22 +1,17 @@
-package problem
+package fold
 
 import (
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/typedfold/fold/internal/fold/condition"
 	"github.com/typedfold/fold/internal/fold/owners"
-	runtime "github.com/typedfold/fold/runtime"
 )
 
-func firstLine(text string) string {
-	line, _, _ := strings.Cut(text, "\n")
-	return line
-}
+// This file describes a node's work to an operator, for the page, fold status and fold top.
 
-// Election says in one line what a node does in an election.
-func Election(e runtime.ElectionStatus) string {
+// Summary says in one line what a node does in an election.
+func (e ElectionStatus) Summary() string {
 	leader := "no leader is known"
 	if e.HasLeader {
 		leader = "another node leads"
@@ -30,9 +25,9 @@ func Election(e runtime.ElectionStatus) string {
 	return leader + "; this node stands by"
 }
 
-// Sessions describes sessions in one line. It returns "" if there is nothing to report.
-func Sessions(s runtime.SessionStatus) string {
-	if s == (runtime.SessionStatus{}) {
+// Summary describes sessions in one line. It returns "" if there is nothing to report.
+func (s SessionStatus) Summary() string {
+	if s == (SessionStatus{}) {
 		return ""
 	}
 	text := fmt.Sprintf("%d held", s.Held)
@@ -48,13 +43,13 @@ func Sessions(s runtime.SessionStatus) string {
 	return text + fmt.Sprintf("; rows: %d, losses: %d", s.Rows, s.Losses)
 }
 
-// ReconcileFailure describes a failure in one line.
-func ReconcileFailure(f runtime.ReconcileFailure) string {
+// Summary describes a failure in one line.
+func (f ReconcileFailure) Summary() string {
 	return condition.FailedCall(f.Key, f.Attempts, f.Error)
 }
 
-// Reconciler says in one line what a table's Reconcile does.
-func Reconciler(r runtime.ReconcileStatus, now time.Time) string {
+// Summary says in one line what a table's Reconcile does.
+func (r ReconcileStatus) Summary(now time.Time) string {
 	text := fmt.Sprintf("%d queued, %d running, %d failing", r.Queued, r.Running, r.Failing)
 	switch {
 	case r.Loading:

@@ -86,13 +86,8 @@ type Refusal struct {
 	Hint  string `json:"hint,omitempty"`
 }
 
-// PendingAudit describes a pending audit. Its fields are listed under [OwedAudit].
-type PendingAudit = OwedAudit
-
-// OwedAudit is the former name of PendingAudit. It remains the defined type, because apidiff compares types by name.
-//
-// Deprecated: Use [PendingAudit].
-type OwedAudit struct {
+// PendingAudit describes a pending audit.
+type PendingAudit struct {
 	// Why is "identity", "markers" and "listing", joined by "+"; see Status.Owed.
 	Why string `json:"why"`
 	// UpTo is the latest revision up to which something may have been missed.

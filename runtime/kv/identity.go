@@ -13,8 +13,20 @@ type Sample struct {
 }
 
 // LogIdentity identifies the log that a cursor belongs to. A fold stores it with the cursor.
-// Its fields are listed under [Incarnation].
-type LogIdentity = Incarnation
+type LogIdentity struct {
+	// CreatedUnixNano is the log's creation time, or 0 if none was recorded.
+	CreatedUnixNano int64
+	// AgeLimit is the lowest Retention.AgeLimit seen since the last watch was opened, in nanoseconds, or 0 for none.
+	AgeLimit int64
+	// Floor is the lowest Retention.Floor seen since then. AppendBytes omits it, so that older releases can read the
+	// record.
+	Floor Floor
+	// Samples holds a few applied messages, newest last. It must not be modified.
+	Samples []Sample
+	// SampledLast states that the fold has received no message after the newest sample, or none at all if there is no
+	// sample. A scoped watch then finds a rewound log by such a message. AppendBytes omits it.
+	SampledLast bool
+}
 
 const (
 	identityFormat      = 1
@@ -71,7 +83,7 @@ func ParseLogIdentity(b []byte) (LogIdentity, error) {
 }
 
 // AuditReason is a bit set of reasons why a fold may differ from its bucket.
-type AuditReason = Owes
+type AuditReason uint8
 
 const (
 	// AuditIdentity means that a watch resumed without proof that the cursor belongs to the log.
@@ -102,8 +114,12 @@ func (o AuditReason) String() string {
 
 // PendingAudit records that a fold needs an audit. It is committed with the cursor and included in artifacts. The zero
 // value means that none is pending. Values are comparable with ==.
-// Its fields are listed under [Owed].
-type PendingAudit = Owed
+type PendingAudit struct {
+	Why AuditReason
+	// At is the highest revision at which an update may have been missed. With AuditListing on a log that has evicted
+	// values, it is that of the last possible eviction, and the other reasons may be later.
+	At uint64
+}
 
 // Add returns o with the reasons in why added and At raised to at. It returns o unchanged if why is 0.
 func (o PendingAudit) Add(why AuditReason, at uint64) PendingAudit {

@@ -76,28 +76,6 @@ func FrontierIsProven(p Progress) bool {
 	return p.Scanned >= p.Head && p.Received >= p.Delivered && p.Head > p.Current
 }
 
-// Frontier is the input of FrontierMayAdvance.
-type Frontier struct {
-	// Head is the log's last revision, read from the leader before Pending was.
-	Head uint64
-	// Pending is the consumer's count of matching messages not yet delivered, from its leader.
-	Pending uint64
-	// Delivered is the last consumer sequence that the server sent.
-	Delivered uint64
-	// Received is the number of consecutive deliveries that the client has processed. It may exceed Delivered.
-	Received uint64
-	// Current is the frontier so far.
-	Current uint64
-}
-
-// FrontierMayAdvance reports whether the cursor may advance to Head, past the last matching message: nothing was
-// pending after Head was read, and every delivery until then has arrived. It never moves a frontier back.
-//
-// Deprecated: JetStream's pending count lags the log, so this proves nothing there. Use FrontierIsProven.
-func FrontierMayAdvance(f Frontier) bool {
-	return f.Pending == 0 && f.Received >= f.Delivered && f.Head > f.Current
-}
-
 // GapAge describes a gap between a known revision and the log's first retained one.
 type GapAge struct {
 	// AgeOnly is true if only MaxAge can evict a current value: there are no per-message TTLs and no discarding limits.

@@ -31,11 +31,6 @@ func StartWhole(after, head uint64) Whole {
 // Visible reports whether the updates up to Frontier may be shown.
 func (w Whole) Visible() bool { return !w.Open && !(w.Batched && w.Gap) }
 
-// ShouldAsk reports whether it is of use to read the log's head, for Answered.
-//
-// Deprecated: a watch also asks while a gap may hide a whole batch, which this does not know.
-func (w Whole) ShouldAsk() bool { return !w.Visible() && w.Frontier >= w.Goal }
-
 // Received returns the state after a message. batched means that it belongs to a batch, and last that it ends it.
 func (w Whole) Received(rev uint64, batched, last bool) Whole {
 	if rev <= w.Frontier {

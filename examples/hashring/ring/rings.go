@@ -19,8 +19,6 @@ const Bucket = "ring"
 
 // Rings holds a fold's rings by name. Pass the result of Follow to fold.Open, then call Get. Reads take no lock.
 type Rings struct {
-	UnimplementedOriginHooks ringv1fold.UnimplementedOriginHooks // for the callers of deprecated.go
-
 	current atomic.Pointer[map[string]*Ring] // replaced, never changed
 }
 

@@ -15,11 +15,11 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/examples/internal/exampletest"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
-	"github.com/typedfold/fold/runtime/store/pebblestore"
 
 	routesv1 "github.com/typedfold/fold/examples/routes/gen/routes/v1"
 	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
@@ -40,24 +40,11 @@ func jetStream(t *testing.T, srv *natstest.Server) jetstream.JetStream {
 	return js
 }
 
-func lazy(t *testing.T, srv *natstest.Server) runtime.Bucket {
+func openRouter(t *testing.T, srv *natstest.Server, dir string, opts ...fold.Option) *Router {
 	t.Helper()
-	b, err := natskv.Lazy(jetStream(t, srv), Bucket, natskv.BucketConfig{})
+	r, err := Open(testkit.Context(t), jetStream(t, srv).Conn(), dir, slog.New(slog.DiscardHandler), opts...)
 	if err != nil {
 		t.Fatal(err)
-	}
-	return b
-}
-
-func openRouter(t *testing.T, bucket runtime.Bucket, dir string) *Router {
-	t.Helper()
-	s, err := pebblestore.Open(dir, pebblestore.Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	r, err := Start(testkit.Context(t), bucket, s, runtime.Options{Logger: slog.New(slog.DiscardHandler)})
-	if err != nil {
-		t.Fatal(err, s.Close())
 	}
 	t.Cleanup(func() {
 		if err := r.Close(); err != nil {
@@ -79,15 +66,13 @@ type edge struct {
 func newEdge(t *testing.T) *edge {
 	t.Helper()
 	e := &edge{t: t, ctx: testkit.Context(t)}
+	srv := natstest.New(t)
 	var err error
-	if e.bucket, err = natskv.Open(e.ctx, jetStream(t, natstest.New(t)), Bucket, natskv.BucketConfig{}); err != nil {
+	if e.bucket, err = natskv.Open(e.ctx, jetStream(t, srv), Bucket, natskv.BucketConfig{}); err != nil {
 		t.Fatal(err)
 	}
 	e.writer = routesv1fold.NewRouteWriter(e.bucket)
-	e.router = openRouter(t, e.bucket, t.TempDir())
-	if err := e.router.Fold().WaitHydrated(e.ctx); err != nil {
-		t.Fatal(err)
-	}
+	e.router = openRouter(t, srv, t.TempDir())
 	return e
 }
 
@@ -252,14 +237,7 @@ func TestServesItsDiskWhileNATSIsAway(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := pebblestore.Open(dir, pebblestore.Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	first, err := Start(ctx, bucket, s, runtime.Options{Logger: slog.New(slog.DiscardHandler)})
-	if err != nil {
-		t.Fatal(err)
-	}
+	first := openRouter(t, srv, dir)
 	if err := first.Fold().WaitApplied(ctx, rev); err != nil {
 		t.Fatal(err)
 	}
@@ -268,7 +246,7 @@ func TestServesItsDiskWhileNATSIsAway(t *testing.T) {
 	}
 
 	srv.Stop()
-	r := openRouter(t, lazy(t, srv), dir)
+	r := openRouter(t, srv, dir, fold.StartAtOnce())
 	if code, body := get(r, "www.example.com", "/"); code != 200 {
 		t.Errorf("without NATS: %d %q", code, body)
 	}
@@ -305,21 +283,10 @@ func TestServesItsDiskWhileNATSIsAway(t *testing.T) {
 }
 
 func TestHealth(t *testing.T) {
-	srv := natstest.New(t)
-	srv.Stop()
-	r := openRouter(t, lazy(t, srv), t.TempDir())
+	r := openRouter(t, natstest.New(t), t.TempDir(), fold.CreateBucket(fold.BucketConfig{}))
 	h := r.Health()
 	if code, body := get(h, "admin", "/livez"); code != 200 {
 		t.Errorf("livez: %d %q", code, body)
-	}
-	if code, body := get(h, "admin", "/readyz?stale=ok"); code != 503 || !strings.Contains(body, "not hydrated") {
-		t.Errorf("readyz with neither disk nor NATS: %d %q", code, body)
-	}
-	if err := srv.Restart(); err != nil {
-		t.Fatal(err)
-	}
-	if err := r.Fold().WaitHydrated(testkit.Context(t)); err != nil {
-		t.Fatal(err)
 	}
 	if code, body := get(h, "admin", "/readyz"); code != 200 || body != "ready" {
 		t.Errorf("readyz when hydrated: %d %q", code, body)

@@ -120,7 +120,6 @@ func testEveryFeature(t *testing.T, v natstest.Version) {
 		fold.CreateBucket(fold.BucketConfig{}))
 	testkit.Must(t, err)
 	defer names.Close()
-	//lint:ignore SA1019 released programs call it, and it returns only once it has begun
 	session, err := names.OpenSession(ctx, time.Minute, func(ctx context.Context, s *fold.Session) error {
 		_, err := names.With(s).Claim.Put(ctx, &gatewayv1.Claim{Host: "shop.example", Node: "app"})
 		return err
@@ -136,7 +135,6 @@ func testEveryFeature(t *testing.T, v natstest.Version) {
 	if !s.hasBatches() {
 		return
 	}
-	//lint:ignore SA1019 released programs call it, and it returns only once it has begun
 	_, err = db.Campaign(ctx, time.Minute)
 	testkit.Must(t, err)
 	_, err = db.Fence(ctx, "one") // a batch

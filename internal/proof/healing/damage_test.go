@@ -89,7 +89,6 @@ func tunnelStore(t *testing.T, s *natstest.Server, lasting bool) (string, jetstr
 	ctx, nc, dir := testkit.Context(t), nodetest.Connect(t, s), t.TempDir()
 	owner, err := fold.Open(ctx, nc, t.TempDir(), ownedv1fold.Tunnels, nodetest.Create, nodetest.NoBallast, nodetest.Log(t))
 	testkit.Must(t, err)
-	//lint:ignore SA1019 released programs call it, and it returns only once it has begun
 	session, err := owner.OpenSession(ctx, time.Minute, func(context.Context, *runtime.Session) error { return nil })
 	testkit.Must(t, err)
 	_, err = owner.With(session).Tunnel.Put(ctx, &ownedv1.Tunnel{Id: "a"})

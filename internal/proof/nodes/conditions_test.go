@@ -229,7 +229,6 @@ func TestConditionNoBatches(t *testing.T) {
 		_, err = js.UpdateStream(testkit.Context(t), c)
 		testkit.Must(t, err)
 	}
-	//lint:ignore SA1019 released programs call it, and it returns only once it has begun
 	term, err := db.Campaign(testkit.Context(t), time.Minute)
 	testkit.Must(t, err)
 	allowBatches(false)

@@ -22,7 +22,6 @@ func TestDeriveRunsBeforeEachKindOfWrite(t *testing.T) {
 		type row = tunnelsv1.Tunnel
 		addresses := fold.Derive(tunnelsv1fold.TunnelDesc, func(r *row) (string, error) { return upper(r.GetAddress(), "!") })
 		ctx, db := testkit.Context(t), foldtest.Open(t, tunnelsv1fold.Tunnels, addresses.Option())
-		//lint:ignore SA1019 released programs call it, and it returns only once it has begun
 		session, err := db.OpenSession(ctx, time.Minute, func(context.Context, *fold.Session) error { return nil })
 		testkit.Must(t, err)
 		table := db.Tables.Tunnel

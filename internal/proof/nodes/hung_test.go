@@ -64,12 +64,10 @@ func TestCloseAndRestartWhileNATSHangs(t *testing.T) {
 		return err
 	}
 	returns(t, start)
-	//lint:ignore SA1019 released programs call it, and it returns only once it has begun
 	session, err := owned.OpenSession(ctx, time.Minute, nil)
 	testkit.Must(t, err)
 	rev, err := owned.With(session).Tunnel.Put(ctx, &ownedv1.Tunnel{Id: "a"})
 	testkit.Must(t, err)
-	//lint:ignore SA1019 released programs call it, and it returns only once it has begun
 	_, err = led.Campaign(ctx, time.Minute)
 	testkit.Must(t, err)
 	testkit.Must(t, errors.Join(owned.Sync(ctx), led.Sync(ctx)))

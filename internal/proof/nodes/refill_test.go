@@ -54,7 +54,6 @@ func TestANodeInMemoryKeepsItsRowsUntilANewBucketHasOneOfThem(t *testing.T) {
 		log.Set("note.a3", "not JSON")
 		expect("a rejected value", true)
 		writer := open()
-		//lint:ignore SA1019 it returns only once the session has begun
 		session := testkit.Value(writer.OpenSession(ctx, time.Minute, nil))
 		testkit.Value(writer.With(session).Note.Put(ctx, &ownedv1.Note{Id: "a4"}))
 		expect("a session's row", true)
@@ -88,7 +87,6 @@ func TestANodeInMemoryWaitsOnlyIfItHasALastingRowToLose(t *testing.T) {
 				}
 				register := func(id string) {
 					writer := open()
-					//lint:ignore SA1019 it returns only once the session has begun
 					session := testkit.Value(writer.OpenSession(ctx, 10*time.Minute, nil))
 					testkit.Value(writer.With(session).Note.Put(ctx, &ownedv1.Note{Id: id}))
 				}

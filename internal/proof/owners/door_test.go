@@ -1,7 +1,5 @@
 package owners
 
-//lint:file-ignore SA1019 OpenSession and Campaign are deprecated, and must keep working.
-
 import (
 	"context"
 	"errors"

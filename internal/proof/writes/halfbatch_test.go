@@ -104,7 +104,6 @@ func TestACandidateReplacesHalfAFence(t *testing.T) {
 		wantHalfAFence(s)
 
 		leaveRoom(t, s.server, plentyOfRoom)
-		//lint:ignore SA1019 Campaign returns the term, which is simpler here
 		term := testkit.Value(s.Campaign(testkit.Within(t, 30*time.Second), 10*time.Second))
 		for range 64 {
 			testkit.Value(s.With(term).Site.Put(t.Context(), otherSite))

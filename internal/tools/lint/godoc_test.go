@@ -12,7 +12,7 @@ func TestGoDocShowsTheEverydayMethods(t *testing.T) {
 	const node = "Close Status Handler Snapshot Sync WaitApplied WaitHydrated Rejected Done Err"
 	for dir, types := range map[string]map[string]string{
 		".": {
-			"DB":         node + " At With NewBatch Fence Lead Campaign Elect StartSession OpenSession",
+			"DB":         node + " At With NewBatch Fence Lead Elect StartSession",
 			"Projection": node,
 		},
 		"./examples/routes/gen/routes/v1/routesv1fold": {

@@ -10,7 +10,6 @@ import (
 	"maps"
 	"os"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 )
@@ -45,7 +44,7 @@ var examples = map[string]example{
 		workspace: "examples/routes/tunnel",
 		packages:  []string{"ring"},
 		required:  "register.go",
-		omitted:   []string{"main_test.go", "ring/deprecated.go", "ring/deprecated_test.go", "ring/readme_test.go"},
+		omitted:   []string{"main_test.go", "ring/readme_test.go"},
 		next:      "Next, run go test ./... in the copy, or go run . for a demo with NATS inside.\n",
 	},
 	"tunnel": {
@@ -61,9 +60,6 @@ const (
 	// readmeSource is the file of an example that becomes its copy's README.
 	readmeSource = "COPY.md"
 )
-
-// deprecatedLine matches a line that an example keeps only for the programs that import it.
-var deprecatedLine = regexp.MustCompile(`(?m)^.*// for the callers of deprecated\.go\s*\n`)
 
 func (n Names) checkExample() error {
 	if _, ok := examples[n.Example]; !ok {
@@ -170,7 +166,6 @@ func (e example) read(source fs.FS, importPath string) (map[string][]byte, error
 		text = bytes.ReplaceAll(text, []byte(module+"/"+e.dir), []byte(importPath))
 		if path.Ext(name) == ".go" {
 			text = bytes.ReplaceAll(text, []byte("go run ./"+e.dir), []byte("go run ."))
-			text = deprecatedLine.ReplaceAll(text, nil)
 			text, err = format.Source(text) // the new path changes the order of the imports
 			if err != nil {
 				return nil, fmt.Errorf("%s: %w", origin, err)

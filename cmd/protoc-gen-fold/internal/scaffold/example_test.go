@@ -31,7 +31,7 @@ func TestCopyOfAnExampleFitsItsModule(t *testing.T) {
 
 		tests := 0
 		for file, text := range files {
-			for _, stale := range []string{"go run ./examples", "deprecated.go", "](../"} {
+			for _, stale := range []string{"go run ./examples", "](../"} {
 				if bytes.Contains(text, []byte(stale)) {
 					t.Errorf("%s: %s has %q, which is right only in fold's checkout", name, file, stale)
 				}

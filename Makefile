@@ -16,7 +16,8 @@ VALIDATE  := runtime/foldvalidate/internal/validatetest
 IMAGE     := .tmp/validatetest.binpb
 
 # Each of these examples is a buf workspace of its own, with a copy of the options, so that a user can copy it.
-WORKSPACES := examples/flags examples/routes/tunnel
+# The tables of the releases' fixtures need one too, since their keys overlap with those of an example.
+WORKSPACES := examples/flags examples/routes/tunnel internal/proof/compat/testdata
 BUF_IN_DIR := $(GO) -C $$dir tool -modfile='$(CURDIR)/tools/go.mod' buf
 OPTIONS    := fold/v1/options.proto
 

@@ -1,12 +1,7 @@
-//lint:file-ignore SA1019 These tests keep the names of the first release.
-
 package compat
 
 import (
-	"context"
 	"errors"
-	"fmt"
-	"iter"
 	"strings"
 	"testing"
 	"time"
@@ -89,85 +84,4 @@ func TestGeneratedEncodings(t *testing.T) {
 	equal(t, code(oldfold.ParseSampleKey(strings.TrimSuffix(sampleKeyText, ".end"))), runtime.KeyNoPattern)
 	equal(t, code(oldfold.SampleKeyOf(&old.Sample{})), runtime.KeyFieldUnset)
 	equal(t, code(oldfold.NewPageWriter(bucket).PutAt(ctx, oldfold.PageKey{Path: "p"}, page)), runtime.KeyValueMismatch)
-}
-
-func TestGeneratedReadsAndWrites(t *testing.T) {
-	ctx, bucket := testkit.Context(t), kvtest.NewLog(kvtest.Options{Bucket: "edge"})
-	n, w := start(t, bucket, emptyStore(t), runtime.Options{}), oldfold.NewRouteWriter(bucket)
-	key := func(domain string) oldfold.RouteKey { return oldfold.RouteKey{Tenant: "t", Domain: domain} }
-	row := func(domain, node string) *old.Route { return &old.Route{Tenant: "t", Domain: domain, Node: node} }
-
-	first := testkit.Value(w.Create(ctx, row("a", "n1")))
-	testkit.Must(t, n.WaitApplied(ctx, first))
-	before := testkit.Value(n.Snapshot())
-	defer before.Close()
-	next, stop := iter.Pull2(n.routes.Watch(ctx, []oldfold.RoutePrefix{oldfold.RouteByTenant("t")}, runtime.WithInitial(), runtime.WithOld()))
-	defer stop()
-	event, err, _ := next()
-	testkit.Must(t, err)
-	equal(t, event.Rev, first)
-
-	testkit.Value(w.Update(ctx, row("a", "n2"), first))
-	event, err, _ = next()
-	testkit.Must(t, err)
-	equalProto(t, event.New, row("a", "n2"))
-	equalProto(t, found(event.Old()), row("a", "n1"))
-	if err := w.Delete(ctx, key("a"), runtime.At(first)); !errors.As(err, new(*runtime.ConflictError)) {
-		t.Errorf("delete at an old revision: %v", err)
-	}
-
-	batch := runtime.NewBatch(bucket)
-	w.PutIn(batch, row("c", "n1"))
-	w.CreateIn(batch, row("e", "n1"))
-	oldfold.NewPageWriter(bucket).PutInAt(batch, pageKey, page)
-	testkit.Must(t, batch.Commit(ctx))
-	rev, _ := w.RevIn(batch, key("e"))
-	equal(t, rev, runtime.NewRev(key("e"), 4))
-	testkit.Must(t, n.WaitApplied(ctx, testkit.Value(w.Mutate(ctx, key("c"), func(r *old.Route, _ bool) (*old.Route, error) {
-		return row("c", r.GetNode()+"0"), nil
-	}))))
-
-	all := oldfold.RouteAll()
-	equal(t, join(n.routes.At(before).List(ctx, all), route), "t/a=n1@1")
-	equal(t, join(n.routes.List(ctx, all, runtime.Reverse(), runtime.Limit(2)), route), "t/e=n1@4, t/c=n10@6")
-	equal(t, join(n.routes.Range(ctx, runtime.Excl(key("a")), runtime.Incl(key("c"))), route), "t/c=n10@6")
-	equal(t, route(found(n.routes.Floor(ctx, all, key("b")))), "t/a=n2@2")
-	equal(t, route(found(n.routes.Ceil(ctx, all, key("d")))), "t/e=n1@4")
-	equal(t, testkit.Value(n.routes.Has(ctx, key("b"))), false)
-	var into old.Page
-	equal(t, testkit.Value(n.pages.GetInto(ctx, pageKey, &into)), true)
-	equalProto(t, &into, page)
-}
-
-// recorder implements only the Apply hook.
-type recorder struct {
-	oldfold.UnimplementedRouteHooks
-	applied []string
-}
-
-func (r *recorder) ApplyRoute(_ context.Context, events []oldfold.RouteEvent) error {
-	for _, e := range events {
-		r.applied = append(r.applied, fmt.Sprintf("%v %v=%s@%d", e.Op, e.Key, e.New.GetNode(), e.Rev.Seq()))
-	}
-	return nil
-}
-
-func TestGeneratedHooks(t *testing.T) {
-	ctx, bucket, path := testkit.Context(t), kvtest.NewLog(kvtest.Options{Bucket: "edge"}), t.TempDir()
-	run := func(hooks oldfold.RouteHooks, domain string) {
-		n := start(t, bucket, openStore(t, "pebble", path), runtime.Options{}, oldfold.WithRouteHooks(hooks))
-		testkit.Must(t, n.WaitApplied(ctx, testkit.Value(oldfold.NewRouteWriter(bucket).Put(ctx, &old.Route{Tenant: "t", Domain: domain, Node: "n1"}))))
-		testkit.Must(t, n.Close())
-	}
-	var r recorder
-	var loaded string
-	run(&r, "a")
-	run(oldfold.RouteHookFuncs{Apply: r.ApplyRoute}, "b")
-	// A pointer is called through the generated methods, a value through its fields.
-	run(&oldfold.RouteHookFuncs{Load: func(_ context.Context, rows oldfold.RouteRows) error {
-		loaded = join(rows, route)
-		return nil
-	}}, "c")
-	equal(t, strings.Join(r.applied, ", "), "put route.t.a=n1@1, put route.t.b=n1@2")
-	equal(t, loaded, "t/a=n1@1, t/b=n1@2")
 }

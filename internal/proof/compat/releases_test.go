@@ -2,19 +2,23 @@ package compat
 
 import (
 	"archive/zip"
-	"context"
+	"encoding/json"
 	"net"
 	"os"
+	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
-	"github.com/nats-io/nats.go"
 	"golang.org/x/net/idna"
 
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/client"
 	"github.com/typedfold/fold/internal/capability"
+	"github.com/typedfold/fold/internal/proof/compat/testdata/program"
+	"github.com/typedfold/fold/internal/proof/compat/testdata/program/pb"
 	"github.com/typedfold/fold/internal/store/groups"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
@@ -24,12 +28,51 @@ import (
 	"github.com/typedfold/fold/server"
 )
 
-// readFunc is the function Read of a release's program.
-type readFunc func(ctx context.Context, nc *nats.Conn, nova *client.Client, dir string, opt fold.Option) string
+// A store has the full names of its messages, and builds the indexes of a renamed table again. So a fixture must be
+// read under the proto package that it was written with. That is releasefixtures, except that the fixtures of these
+// releases have their folder's name as their package.
+var ownPackage = []string{"release30e9ccdb", "releasefb19d336", "releasee7886991", "releasecb018b28"}
 
-// checkRelease runs a release's program on the data that the release has written. The program must report what it did
-// in that release, and nothing may be rebuilt or repaired.
-func checkRelease(t *testing.T, commit string, read readFunc) {
+// TestReleases checks the fixtures that have the proto package of the linked messages.
+func TestReleases(t *testing.T) {
+	linked := string(new(pb.Rule).ProtoReflect().Descriptor().ParentFile().Package())
+	for _, folder := range testkit.Value(filepath.Glob("testdata/release*")) {
+		name := filepath.Base(folder)
+		if name == linked || !slices.Contains(ownPackage, name) && !slices.Contains(ownPackage, linked) {
+			t.Run(name, func(t *testing.T) { checkRelease(t, strings.TrimPrefix(name, "release")) })
+		}
+	}
+}
+
+// TestReleasesWithOwnPackage compiles and runs TestReleases for each of the other fixtures. The names of all packages
+// have the same length, so replacing one leaves the encoded descriptor valid.
+func TestReleasesWithOwnPackage(t *testing.T) {
+	testkit.Long(t)
+	messages := testkit.Value(filepath.Abs("testdata/program/pb/schema.pb.go"))
+	source := string(testkit.Value(os.ReadFile(messages)))
+
+	for _, name := range ownPackage {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			renamed, overlay := filepath.Join(dir, "schema.pb.go"), filepath.Join(dir, "overlay.json")
+			testkit.Must(t, os.WriteFile(renamed, []byte(strings.ReplaceAll(source, "releasefixtures", name)), 0o644))
+			files := map[string]any{"Replace": map[string]string{messages: renamed}}
+			testkit.Must(t, os.WriteFile(overlay, testkit.Value(json.Marshal(files)), 0o644))
+
+			// With an empty build cache, this compiles all that the package imports.
+			ctx := testkit.Within(t, 20*time.Minute)
+			test := exec.CommandContext(ctx, "go", "test", "-overlay", overlay, "-vet=off", "-v", "-run=^TestReleases$")
+			out, err := test.CombinedOutput()
+			if err != nil || !strings.Contains(string(out), "--- PASS: TestReleases/"+name) {
+				t.Errorf("got %v, want a test of the fixture that passes:\n%s", err, out)
+			}
+		})
+	}
+}
+
+// checkRelease runs the program on the data that a release has written. The program must report what it did in that
+// release, and nothing may be rebuilt or repaired.
+func checkRelease(t *testing.T, commit string) {
 	ctx := testkit.Context(t)
 	fixture := filepath.Join("testdata", "release"+commit)
 	dir := extract(t, filepath.Join(fixture, "data.zip"))
@@ -52,7 +95,8 @@ func checkRelease(t *testing.T, commit string, read readFunc) {
 		}
 	}
 
-	got := read(ctx, nc, testkit.Value(client.New("http://"+l.Addr().String())), dir, func(c *fold.Config) {
+	streams := testkit.Value(client.New("http://" + l.Addr().String()))
+	got := program.Read(ctx, nc, streams, dir, func(c *fold.Config) {
 		c.Logger = testkit.Logger(t, "node")
 		c.Events.Rebuild = rebuild
 		c.Events.RepairStarted = func(reason error) { t.Errorf("got a repair because of %q, want none", reason) }

@@ -1,5 +1,3 @@
-//lint:file-ignore SA1019 These tests keep the names of the first release.
-
 package compat
 
 import (

@@ -1,5 +1,5 @@
 // Command writerelease writes a release's data.zip and report.txt into the folder that its argument names.
-// fixture.sh runs it in that release, with the import of the release's program.
+// fixture.sh runs it in that release.
 package main
 
 import (
@@ -16,7 +16,7 @@ import (
 	"golang.org/x/net/idna"
 
 	"github.com/typedfold/fold/client"
-	program "github.com/typedfold/fold/internal/proof/compat/testdata/releasecb018b28"
+	"github.com/typedfold/fold/internal/proof/compat/testdata/program"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/store/pebblestore"

@@ -1,5 +1,5 @@
-// Package release30e9ccdb is a program of that release. It uses only the public API.
-package release30e9ccdb
+// Package program writes the data of a fixture, and reports what it reads there. It uses only the public API.
+package program
 
 import (
 	"context"
@@ -16,8 +16,8 @@ import (
 
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/client"
-	"github.com/typedfold/fold/internal/proof/compat/testdata/release30e9ccdb/pb"
-	"github.com/typedfold/fold/internal/proof/compat/testdata/release30e9ccdb/pb/pbfold"
+	"github.com/typedfold/fold/internal/proof/compat/testdata/program/pb"
+	"github.com/typedfold/fold/internal/proof/compat/testdata/program/pb/pbfold"
 )
 
 const ledger = "nova://bank/ledger"
@@ -28,7 +28,9 @@ var longOwner = strings.Repeat("x", 5000)
 // Write fills the bucket and the stream, and leaves in dir the stores "edge" and "bank", an artifact of the first, and
 // page tokens.
 func Write(ctx context.Context, nc *nats.Conn, nova *client.Client, dir string) {
-	db := openEdge(ctx, nc, filepath.Join(dir, "edge"), fold.CreateBucket(fold.BucketConfig{}), fold.Author("deploy"))
+	// A node records the limits of a bucket that can evict. This one never fills up.
+	evicting := fold.BucketConfig{DiscardOld: true, MaxBytes: 64 << 20, MaxValueSize: 16 << 10}
+	db := openEdge(ctx, nc, filepath.Join(dir, "edge"), fold.CreateBucket(evicting), fold.Author("deploy"))
 	writeRules(ctx, db.Tables.Rule)
 	writeJobs(ctx, db.Tables.Job)
 
@@ -85,7 +87,7 @@ func writeJobs(ctx context.Context, jobs pbfold.JobReadWriter) {
 		if i%5 != 0 {
 			job.Due = timestamppb.New(time.Unix(1796040000+int64(i*5%12), 0))
 		}
-		must(jobs.Put(ctx, job))
+		must(jobs.Create(ctx, job)) // a conditional write to one replica is stored with a short ID
 	}
 
 	must(jobs.Put(ctx, &pb.Job{Tenant: "t0", Id: 0, Owner: longOwner}))

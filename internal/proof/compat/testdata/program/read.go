@@ -1,4 +1,4 @@
-package releasefb19d336
+package program
 
 import (
 	"context"
@@ -15,8 +15,8 @@ import (
 
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/client"
-	"github.com/typedfold/fold/internal/proof/compat/testdata/releasefb19d336/pb"
-	"github.com/typedfold/fold/internal/proof/compat/testdata/releasefb19d336/pb/pbfold"
+	"github.com/typedfold/fold/internal/proof/compat/testdata/program/pb"
+	"github.com/typedfold/fold/internal/proof/compat/testdata/program/pb/pbfold"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/store"
 	"github.com/typedfold/fold/runtime/store/pebblestore"

@@ -154,6 +154,24 @@ func TestBuf(t *testing.T) {
 	}
 }
 
+// An outdated copy of the options must not make a comparison pass for lack of tables.
+func TestOutdatedCopyOfOptions(t *testing.T) {
+	testkit.Long(t)
+	const config = "version: v2\nmodules:\n  - path: proto\nplugins:\n  - plugin: buf-plugin-fold\n" +
+		"lint:\n  use: [FOLD_SCHEMA]\nbreaking:\n  use: [FOLD_KEY_PATTERN_SAME]\n"
+	const table = `message Route { option (fold.v1.table) = {bucket: "b" key: "route.{id}"}; string id = 1; }`
+	current, outdated := workspace(t, config, table), workspace(t, config, table)
+	options := filepath.Join(outdated, "proto/fold/v1/options.proto")
+	text := strings.ReplaceAll(string(testkit.Value(os.ReadFile(options))), "417305737", "50737")
+	testkit.Must(t, os.WriteFile(options, []byte(text), 0o644))
+
+	for _, got := range []string{runBuf(t, outdated, "lint"), runBuf(t, current, "breaking", "--against", outdated)} {
+		if !strings.Contains(got, "go tool protoc-gen-fold generate") {
+			t.Errorf("got %q, want the command that renews the copy", got)
+		}
+	}
+}
+
 func runCase(t *testing.T, rule string, archive *txtar.Archive) string {
 	verb := "breaking"
 	if id, ok := strings.CutPrefix(rule, "lint "); ok {

@@ -109,6 +109,10 @@ func (r *rule) run(w check.ResponseWriter, q check.Request) {
 			continue
 		}
 		p := &pair{was: was, is: is}
+		if schema.IsOutdated(was) && r.uncompared {
+			p.note(w, nil, "cannot be compared with its previous version, whose copy of options.proto is outdated; "+
+				"run `go tool protoc-gen-fold generate` on that version first")
+		}
 		var problems []schema.Problem
 		if p.before, problems = schema.Compile(was); len(problems) > 0 {
 			continue // no store can have rows of it

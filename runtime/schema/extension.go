@@ -13,18 +13,17 @@ import (
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 )
 
-// Descriptors hold an option under its number only. Older copies of options.proto, and code generated with them, have
-// LegacyOptionNumber, which lies in the range that organizations use for their own options.
 const (
 	// OptionNumber is the extension number of (fold.v1.file), (fold.v1.table) and (fold.v1.field).
 	OptionNumber = 417305737
-	// LegacyOptionNumber is their number in older copies of options.proto.
-	LegacyOptionNumber = 50737
+	// outdatedNumber is their number in the first release. It is recognized only to refuse it, since a table or an
+	// encoding would otherwise be overlooked. Organizations also use it for their own options.
+	outdatedNumber = 50737
 
 	optionsFile = "fold/v1/options.proto"
 )
 
-var errNumberTaken = errors.New("another option in this program has its number")
+var errOutdated = errors.New("it was compiled with an outdated copy of " + optionsFile)
 
 // extensionFor returns the fold option that applies to a file, field or message.
 func extensionFor(d protoreflect.Descriptor) protoreflect.ExtensionType {
@@ -37,28 +36,30 @@ func extensionFor(d protoreflect.Descriptor) protoreflect.ExtensionType {
 	return foldv1.E_Table
 }
 
-// readOption decodes d's fold option into dst and returns its number, or 0 if d has none. inTableFile says that d's file is
-// known to declare a table, which decides where the file's imports are not available.
-func readOption(d protoreflect.Descriptor, dst proto.Message, inTableFile bool) (number protowire.Number, err error) {
+// readOption decodes d's fold option into dst, and reports whether d has one. An error means that it has one.
+func readOption(d protoreflect.Descriptor, dst proto.Message) (found bool, err error) {
 	defer func() {
 		// Options panics if it fails to decode an option as the linked extension of the same number.
-		if recover() != nil && ownsNumber(d, LegacyOptionNumber, inTableFile) {
-			number, err = LegacyOptionNumber, errNumberTaken
+		if recover() != nil && ownsNumber(d, outdatedNumber) {
+			found, err = true, errOutdated
 		}
 	}()
-	for _, n := range []protowire.Number{OptionNumber, LegacyOptionNumber} {
-		wire, ok := optionBytes(d, n)
-		switch {
-		case !ok || !ownsNumber(d, n, inTableFile):
-			continue
-		case garbled(d, n):
-			return n, errNumberTaken
-		case proto.Unmarshal(wire, dst) != nil:
-			return n, fmt.Errorf("it is not a valid %s", dst.ProtoReflect().Descriptor().FullName())
+	if wire, ok := optionBytes(d, OptionNumber); ok && ownsNumber(d, OptionNumber) {
+		if proto.Unmarshal(wire, dst) != nil {
+			return true, fmt.Errorf("it is not a valid %s", dst.ProtoReflect().Descriptor().FullName())
 		}
-		return n, nil
+		return true, nil
 	}
-	return 0, nil
+	if _, ok := optionBytes(d, outdatedNumber); ok && ownsNumber(d, outdatedNumber) {
+		return true, errOutdated
+	}
+	return false, nil
+}
+
+// IsOutdated reports whether a table was compiled with a copy of options.proto that is too old to read.
+func IsOutdated(md protoreflect.MessageDescriptor) bool {
+	_, err := readOption(md, new(foldv1.Table))
+	return errors.Is(err, errOutdated)
 }
 
 // optionBytes returns the encoded option with that number. It goes through the wire format, since options may hold it typed,
@@ -81,39 +82,19 @@ func optionBytes(d protoreflect.Descriptor, want protowire.Number) (option []byt
 	return option, ok
 }
 
-// garbled reports whether d's fold option was decoded as another linked extension in a way that may have lost a part of it.
-func garbled(d protoreflect.Descriptor, number protowire.Number) (lost bool) {
-	ours := extensionFor(d).TypeDescriptor()
-	for xd, v := range d.Options().ProtoReflect().Range {
-		if xd.Number() != number || xd.FullName() == ours.FullName() || xd.Message() == nil {
-			continue
-		}
-		if xd.IsList() {
-			return true
-		}
-		for fd := range v.Message().Range {
-			own := ours.Message().Fields().ByNumber(fd.Number())
-			lost = lost || own == nil || own.Kind() != fd.Kind() || own.IsList()
-		}
-	}
-	return lost
-}
-
 // ownsNumber reports whether an option of d with that number is fold's, by the full name of the extension that d's file
 // can see. A linked descriptor sees today's options.proto, whichever copy it was compiled with, so a number that nobody
 // declares is fold's.
-func ownsNumber(d protoreflect.Descriptor, number protowire.Number, inTableFile bool) bool {
+func ownsNumber(d protoreflect.Descriptor, number protowire.Number) bool {
 	ours := extensionFor(d).TypeDescriptor()
-	importsFold, unresolved := inTableFile, false
+	unresolved := false
 	for _, f := range visibleFiles(d.ParentFile()) {
 		if xd := findExtension(f, ours.ContainingMessage().FullName(), number); xd != nil {
 			return xd.FullName() == ours.FullName()
 		}
-		isFold := strings.HasSuffix(f.Path(), optionsFile)
-		importsFold, unresolved = importsFold || isFold, unresolved || f.IsPlaceholder() && !isFold
+		unresolved = unresolved || f.IsPlaceholder() && !strings.HasSuffix(f.Path(), optionsFile)
 	}
-	// A file is compiled with one copy of options.proto, so it never has both numbers.
-	return number == OptionNumber || !unresolved || importsFold && !hasOptionNumber(d.ParentFile())
+	return number == OptionNumber || !unresolved
 }
 
 // lostHint says what to do if a proto file has an option of fold that d lacks.
@@ -175,35 +156,4 @@ func findExtension(file protoreflect.FileDescriptor, extendee protoreflect.FullN
 		}
 	}
 	return nil
-}
-
-func hasOptionNumber(file protoreflect.FileDescriptor) bool {
-	return slices.ContainsFunc(scopesOf(file), func(s scope) bool { _, ok := optionBytes(s, OptionNumber); return ok })
-}
-
-// UpgradeOptions makes proto.GetExtension with foldv1.E_File, E_Table and E_Field work in the file of a table that was
-// generated with LegacyOptionNumber, by adding them to its options. It does nothing for other tables. Nobody may read the
-// options meanwhile: runtime.NewDesc calls it while the generated package is initialized.
-func UpgradeOptions(md protoreflect.MessageDescriptor) {
-	if number, _ := readOption(md, new(foldv1.Table), true); number != LegacyOptionNumber {
-		return
-	}
-	options := map[protoreflect.Descriptor]proto.Message{}
-	read := func(d protoreflect.Descriptor) {
-		option := extensionFor(d).New().Message().Interface()
-		if number, err := readOption(d, option, true); err == nil && number == LegacyOptionNumber {
-			options[d] = option
-		}
-	}
-	for _, s := range scopesOf(md.ParentFile()) {
-		read(s)
-		if m, ok := s.(protoreflect.MessageDescriptor); ok {
-			for i := range m.Fields().Len() {
-				read(m.Fields().Get(i))
-			}
-		}
-	}
-	for d, option := range options { // only now, since ownsNumber looks at the whole file
-		proto.SetExtension(d.Options(), extensionFor(d), option)
-	}
 }

@@ -14,14 +14,15 @@ import (
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 )
 
-// A table with the old number is decoded as whichever extension the program links under it. It is read whole or refused.
-func TestOldNumberLinkedAsAnotherOption(t *testing.T) {
+// Code that was generated with the outdated number is refused, whichever extension the program links under it.
+func TestOutdatedNumberIsRefused(t *testing.T) {
 	option, err := proto.Marshal(&foldv1.Table{Key: "row", Bucket: "b", RetiredIndex: []string{"a", "b"}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	options := new(descriptorpb.MessageOptions)
-	options.ProtoReflect().SetUnknown(protowire.AppendBytes(protowire.AppendTag(nil, LegacyOptionNumber, protowire.BytesType), option))
+	tag := protowire.AppendTag(nil, outdatedNumber, protowire.BytesType)
+	options.ProtoReflect().SetUnknown(protowire.AppendBytes(tag, option))
 	raw, err := proto.Marshal(&descriptorpb.FileDescriptorProto{Name: new("row.proto"), Dependency: []string{optionsFile},
 		MessageType: []*descriptorpb.DescriptorProto{{Name: new("Row"), Options: options, Field: []*descriptorpb.FieldDescriptorProto{{
 			Name: new("id"), Number: new(int32(1)), Type: descriptorpb.FieldDescriptorProto_TYPE_STRING.Enum(),
@@ -29,17 +30,18 @@ func TestOldNumberLinkedAsAnotherOption(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for field, readable := range map[string]bool{"string team = 1;": true, "int32 n = 1;": true, "string last = 11;": false, "Owner boss = 1;": false} {
+	for _, field := range []string{"", "string team = 1;", "int32 n = 1;", "string last = 11;", "Owner boss = 1;"} {
 		other := compileFile(t, `import "google/protobuf/descriptor.proto"; message Owner {`+field+`}
 			extend google.protobuf.MessageOptions { Owner owner = 50737; }`)
 		var types protoregistry.Types
-		if err := types.RegisterExtension(dynamicpb.NewExtensionType(other.Extensions().Get(0))); err != nil {
-			t.Fatal(err)
+		if field != "" {
+			if err := types.RegisterExtension(dynamicpb.NewExtensionType(other.Extensions().Get(0))); err != nil {
+				t.Fatal(err)
+			}
 		}
 		md := protoimpl.DescBuilder{RawDescriptor: raw, TypeResolver: &types, FileRegistry: new(protoregistry.Files)}.Build().File.Messages().Get(0)
-		UpgradeOptions(md)
 		table, problems := Compile(md)
-		if readable && (table == nil || len(table.RetiredIndexes) != 2) || !readable && (table != nil || !strings.Contains(problems[0].Hint, "regenerate")) {
+		if table != nil || !strings.Contains(problems[0].Message, "outdated copy") || problems[0].Hint != numberHint {
 			t.Errorf("beside %s: %+v, %v", field, table, problems)
 		}
 	}

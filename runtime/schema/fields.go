@@ -310,7 +310,7 @@ func (c *compiler) chosen(p part, v *Var) (at protoreflect.Descriptor, sub []int
 // fieldEncoding returns the encoding in fd's (fold.v1.field) option.
 func (c *compiler) fieldEncoding(fd protoreflect.FieldDescriptor) (foldv1.Encoding, bool) {
 	option := new(foldv1.Field)
-	if _, err := readOption(fd, option, fd.ParentFile() == c.md.ParentFile()); err != nil {
+	if _, err := readOption(fd, option); err != nil {
 		c.addOnce(fd, nil, numberHint, "the (fold.v1.field) option of %q cannot be read: %v", fd.Name(), err)
 		return 0, false
 	}

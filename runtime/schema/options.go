@@ -9,15 +9,15 @@ import (
 
 // IsTable reports whether the message has the (fold.v1.table) option. Another option with the same number does not count.
 func IsTable(md protoreflect.MessageDescriptor) bool {
-	number, _ := readOption(md, new(foldv1.Table), false)
-	return number != 0
+	found, _ := readOption(md, new(foldv1.Table))
+	return found
 }
 
 // TableOption returns the message's (fold.v1.table) option, or nil if it has none that can be read. Unlike
-// proto.GetExtension it works with every copy of options.proto.
+// proto.GetExtension it works whoever built the descriptor.
 func TableOption(md protoreflect.MessageDescriptor) *foldv1.Table {
 	option := new(foldv1.Table)
-	if number, err := readOption(md, option, false); number == 0 || err != nil {
+	if found, err := readOption(md, option); !found || err != nil {
 		return nil
 	}
 	return option

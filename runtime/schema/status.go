@@ -46,7 +46,7 @@ func (c *compiler) status(md protoreflect.MessageDescriptor, parents []protorefl
 // findStatus returns fd if it is a status, or else the first status inside it, or nil. A copy of a table's row has no status.
 func findStatus(fd protoreflect.FieldDescriptor, seen map[protoreflect.FullName]bool) protoreflect.FieldDescriptor {
 	option := new(foldv1.Field)
-	if number, err := readOption(fd, option, false); err == nil && number == OptionNumber && option.GetStatus() {
+	if _, err := readOption(fd, option); err == nil && option.GetStatus() {
 		return fd
 	}
 	md := fd.Message()

@@ -64,7 +64,7 @@ func CompileStream(md protoreflect.MessageDescriptor) (_ *Stream, problems []Pro
 	}
 	o, file := new(foldv1.Stream), new(foldv1.File)
 	wire, _ := optionBytes(md, StreamOptionNumber)
-	_, err := readOption(md.ParentFile(), file, true)
+	_, err := readOption(md.ParentFile(), file)
 	if err = cmp.Or(err, proto.Unmarshal(wire, o)); err != nil {
 		add(nil, numberHint, "the options of stream %s cannot be read: %v", md.Name(), err)
 		return nil, problems

@@ -123,7 +123,7 @@ func inAggregate(p schema.Problem, loc protoreflect.SourceLocation) bool {
 }
 
 func isOption(number int32) bool {
-	return number == schema.OptionNumber || number == schema.LegacyOptionNumber || number == schema.StreamOptionNumber
+	return number == schema.OptionNumber || number == schema.StreamOptionNumber
 }
 
 func encloses(outer, inner protoreflect.SourceLocation) bool {

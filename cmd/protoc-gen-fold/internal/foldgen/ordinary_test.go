@@ -120,15 +120,14 @@ func TestCommentsComeThrough(t *testing.T) {
 	}
 }
 
-func TestOlderCopyOfOptions(t *testing.T) {
-	older := strings.ReplaceAll(optionsProto(), fmt.Sprint(schema.OptionNumber), "50737")
-	for _, table := range []string{rowTable, strings.Replace(rowTable, "{id}", "{idd}", 1)} {
-		text := protoFile("example.com/t", table)
-		want, wantProblems := generate(mustCompile(t, sources{"t.proto": text}))
-		got, problems := generate(mustCompile(t, sources{"t.proto": text, "fold/v1/options.proto": older}))
-		if !maps.Equal(got, want) || problems != wantProblems {
-			t.Errorf("%d files and %q, want %d and %q", len(got), problems, len(want), wantProblems)
-		}
+func TestOutdatedCopyOfOptionsIsRefused(t *testing.T) {
+	files, problems := generate(mustCompile(t, sources{
+		"t.proto":               protoFile("example.com/t", rowTable),
+		"fold/v1/options.proto": strings.ReplaceAll(optionsProto(), fmt.Sprint(schema.OptionNumber), "50737"),
+	}))
+	const want = "outdated copy of fold/v1/options.proto\n    hint: run `go tool protoc-gen-fold generate`"
+	if len(files) > 0 || !strings.Contains(problems, want) || strings.Count(problems, "hint:") != 1 {
+		t.Errorf("got %d files and %q, want only %q", len(files), problems, want)
 	}
 }
 

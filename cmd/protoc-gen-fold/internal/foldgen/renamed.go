@@ -40,7 +40,7 @@ func (m *model) checkRenamedOptions(d *diagnostics) {
 }
 
 func isRenamedTableOption(xd protoreflect.ExtensionDescriptor) bool {
-	original := xd.FullName() == "fold.v1.table" && (xd.Number() == schema.OptionNumber || xd.Number() == schema.LegacyOptionNumber)
+	original := xd.FullName() == "fold.v1.table" && xd.Number() == schema.OptionNumber
 	if original || xd.ContainingMessage().FullName() != "google.protobuf.MessageOptions" || xd.Message() == nil {
 		return false
 	}

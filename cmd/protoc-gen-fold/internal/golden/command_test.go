@@ -18,14 +18,12 @@ import (
 	"github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/basic/gen/basic/v1/basicv1fold"
 	"github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/collide/gen/collide/any/anyfold"
 	"github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/collide/gen/collide/context/contextfold"
-	"github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/collide/gen/collide/fold/foldfold"
 	"github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/collide/gen/collide/keywords/errfold"
 	"github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/delimited/gen/delimited/v1/delimitedv1fold"
 	"github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/fill/gen/fill/v1/fillv1fold"
 	"github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/index/gen/index/v1/indexv1fold"
 	"github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/keys/gen/keys/v1/keysv1fold"
 	"github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/presence/gen/presence/v1/presencev1fold"
-	"github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/released/gen/old/oldfold"
 	samepkgv1 "github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/samepkg/gen/samepkg/v1"
 	"github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/shapes/gen/shapes/v1/shapesv1tables"
 	"github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/streams/gen/views/v1/viewsv1fold"
@@ -58,7 +56,6 @@ func TestCommandWritesAsGeneratedCode(t *testing.T) {
 	compareWriters(t, basicv1fold.UserDesc)
 	compareWriters(t, anyfold.ItemDesc)
 	compareWriters(t, contextfold.ItemDesc)
-	compareWriters(t, foldfold.ItemDesc)
 	compareWriters(t, errfold.WordDesc)
 	compareWriters(t, errfold.NameDesc)
 	compareWriters(t, errfold.ImportDesc)
@@ -78,7 +75,6 @@ func TestCommandWritesAsGeneratedCode(t *testing.T) {
 	compareWriters(t, presencev1fold.OpaqueDesc)
 	compareWriters(t, presencev1fold.ThreeDesc)
 	compareWriters(t, presencev1fold.TwoDesc)
-	compareWriters(t, oldfold.FlagDesc)
 	compareWriters(t, samepkgv1.ThingDesc)
 	compareWriters(t, shapesv1tables.SettingsDesc)
 	compareWriters(t, shapesv1tables.BlobDesc)

@@ -184,7 +184,7 @@ func stepRows[K runtime.Key, V interface {
 	t.Helper()
 	f.UpToDate(t)
 	out := map[string]string{}
-	for _, row := range rig.Collect(t, f.List(testkit.Context(t), runtime.NewPrefix[K]([]byte("step."), nil))) {
+	for _, row := range rig.Collect(t, f.List(testkit.Context(t), runtime.PrefixOf(*new(K), 1))) {
 		if row.Stale == nil {
 			out[row.Value.GetId()] = row.Value.GetText()
 		}

@@ -95,7 +95,7 @@
 //   - Table descriptions: [Desc], [DescConfig], [NewDesc], [DescOf], [FillDescOf] and the SupportsGen constants.
 //   - Registration: the Register functions, [HooksOf] and [CallHook]; [NewSchema], [Binder] and the Bind functions.
 //   - Key encoding: the Append, Read and Then functions, [KeyWriter], [WriteKey], [KeyReader], [ParsedKey], [EnumValue],
-//     [NewPrefix], [PrefixOf], [PrefixUnder] and [PrefixUnderPath].
+//     [PrefixOf], [PrefixUnder] and [PrefixUnderPath].
 //   - Key fields: [KeyFields], [RequiredFields], [RequireKeyFields], [FieldsKey], [KeyFiller], [FillKey] and [SetKeyField].
 //   - Indexes: [IndexKey], [NewIndexKey], [IndexedTable], [GetIndex], [PeekUnique], [ListIndex], [CountIndex]
 //     and [PeekListIndex].

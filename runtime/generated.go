@@ -276,18 +276,6 @@ func FillDescOf[K Key, V proto.Message](parseKey func(string) (K, error), keyOf 
 	return NewDesc(DescConfig[K, V]{ParseKey: parseKey, KeyOf: keyOf, Fill: fill})
 }
 
-// RegisterAs is Register with the result wrapped in T. It is for generated code.
-func RegisterAs[T ~struct{ *Table[K, V] }, K Key, V proto.Message](b *Builder, d *Desc[K, V], opts ...TableOption) (T, error) {
-	t, err := Register(b, d, opts...)
-	return T{t}, err
-}
-
-// RegisterUnorderedAs is RegisterUnordered with the result wrapped in T. It is for generated code.
-func RegisterUnorderedAs[T ~struct{ *UnorderedTable[K, V] }, K Key, V proto.Message](b *Builder, d *Desc[K, V], opts ...TableOption) (T, error) {
-	t, err := RegisterUnordered(b, d, opts...)
-	return T{t}, err
-}
-
 // CallHook calls hook unless it is nil. It is for generated code.
 //
 //go:noinline

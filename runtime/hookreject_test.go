@@ -132,7 +132,7 @@ func TestHookRejectionDropsTheRowEverywhere(t *testing.T) {
 			}
 			tb.CaughtUp(t, log)
 			synctest.Wait()
-			all, rows := runtime.NewPrefix[ix.TaggedKey]([]byte("tagged."), nil), map[ix.TaggedKey]string{}
+			all, rows := ix.TaggedAll(), map[ix.TaggedKey]string{}
 			for _, row := range rig.Collect(t, tb.Tagged.List(t.Context(), all)) {
 				rows[row.Key] = row.Value.Kind
 			}

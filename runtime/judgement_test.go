@@ -18,6 +18,7 @@ import (
 	jd "github.com/typedfold/fold/internal/testkit/foldtest/gen/judge/v1/judgev1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
 	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/keyenc"
 )
 
 // judged is one table that is judged in both ways.
@@ -268,7 +269,7 @@ func rightFields(r *rand.Rand, m protoreflect.Message) {
 	for i := range fields.Len() {
 		switch fd := fields.Get(i); fd.Name() {
 		case "uuid_text":
-			m.Set(fd, protoreflect.ValueOfString(string(runtime.AppendUUID(nil, id))))
+			m.Set(fd, protoreflect.ValueOfString(string(keyenc.AppendUUID(nil, id))))
 		case "uuid_bytes":
 			m.Set(fd, protoreflect.ValueOfBytes(id[:]))
 		case "mode":

@@ -89,12 +89,6 @@ func (buf *keyBuffer) under(key []byte, err error, kind schema.Match, field, par
 // AppendESC appends a string or bytes in ESC.
 func AppendESC(dst []byte, s string) []byte { return keyenc.AppendESC(dst, s) }
 
-// AppendVerbatim appends a string unchanged. It returns a KEY_SEGMENT *Rejection if s is not a valid token.
-func AppendVerbatim(dst []byte, field, s string) ([]byte, error) {
-	out, err := keyenc.AppendVerbatim(dst, s)
-	return appended(dst, out, field, err)
-}
-
 // AppendInt appends an integer or an enum's number in INT.
 func AppendInt[T keyenc.Integer](dst []byte, v T) []byte { return keyenc.AppendInt(dst, v) }
 
@@ -116,9 +110,6 @@ func AppendBool(dst []byte, v bool) []byte { return keyenc.AppendBool(dst, v) }
 // AppendDecimal appends an integer or an enum's number in plain decimal.
 func AppendDecimal[T keyenc.Integer](dst []byte, v T) []byte { return keyenc.AppendDecimal(dst, v) }
 
-// AppendUUID appends the 36 lower-case characters of a UUID.
-func AppendUUID(dst []byte, id [16]byte) []byte { return keyenc.AppendUUID(dst, id) }
-
 // AppendTime appends an instant. It returns a KEY_SEGMENT *Rejection if Nanos is outside 0..999999999.
 func AppendTime(dst []byte, field string, t Time) ([]byte, error) {
 	out, err := keyenc.AppendTime(dst, t.Seconds, t.Nanos)
@@ -137,12 +128,6 @@ type EnumValue interface {
 	protoreflect.Enum
 }
 
-// AppendEnumName appends the name of an enum value. It returns a KEY_SEGMENT *Rejection if the number has no name.
-func AppendEnumName[E EnumValue](dst []byte, field string, v E) ([]byte, error) {
-	out, err := keyenc.AppendEnumName(dst, v.Descriptor(), protoreflect.EnumNumber(v))
-	return appended(dst, out, field, err)
-}
-
 // appended returns out, or dst and a rejection if the encoder failed.
 func appended(dst, out []byte, field string, err error) ([]byte, error) {
 	if err != nil {
@@ -150,9 +135,6 @@ func appended(dst, out []byte, field string, err error) ([]byte, error) {
 	}
 	return out, nil
 }
-
-// AppendTail appends the tokens of a tail, joined by dots.
-func AppendTail(dst []byte, s string) []byte { return keyenc.AppendTail(dst, s) }
 
 // KeyReader parses a key token by token. It is for generated code. A method that fails returns a zero value, and End
 // returns the error. A pattern mismatch takes precedence over an invalid token, since such a key belongs to another table.

@@ -26,27 +26,12 @@ type hopKey struct {
 type hopState int32
 
 func (k hopKey) AppendKey(dst []byte) ([]byte, error) {
-	var err error
-	dst = append(dst, "hop."...)
-	dst = AppendESC(dst, k.Tenant)
-	dst = append(dst, '.')
-	if dst, err = AppendVerbatim(dst, "zone", k.Zone); err != nil {
-		return dst, err
-	}
-	dst = append(dst, '.')
-	dst = AppendInt(dst, k.Weight)
-	dst = append(dst, '.')
-	dst = AppendInt(dst, k.State)
-	dst = append(dst, ".x."...)
-	dst = AppendBool(dst, k.Up)
-	dst = append(dst, '.')
-	dst = AppendHex(dst, k.ID)
-	dst = append(dst, '.')
-	dst = AppendHexInt(dst, k.Mask)
-	dst = append(dst, '.')
-	dst = AppendTail(dst, k.Path)
-	return dst, nil
+	return WriteKey(dst, "hop").ESC(k.Tenant).Verbatim("zone", k.Zone).Int(int64(k.Weight)).Int(int64(k.State)).
+		Lit("x").Bool(k.Up).Hex(k.ID).HexUint32(k.Mask).Tail(k.Path).End()
 }
+
+// InvalidPrefix returns a prefix with which each read fails.
+func InvalidPrefix[K Key](err error) Prefix[K] { return Prefix[K]{invalidPrefix(err)} }
 
 func (k hopKey) String() string { return KeyString(k) }
 

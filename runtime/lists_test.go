@@ -249,7 +249,7 @@ func TestListsAllocateNothing(t *testing.T) {
 }
 
 func TestARefusedPrefixHasNoRowsInMemory(t *testing.T) {
-	refused := runtime.NewPrefix[lf.ServiceKey](nil, errors.New("malformed"))
+	refused := runtime.InvalidPrefix[lf.ServiceKey](errors.New("malformed"))
 	if got := showServices(startListed(t).services.PeekAll(refused)); got != "" {
 		t.Errorf("it has %s", got)
 	}

@@ -135,15 +135,6 @@ type rawPrefix struct {
 	err  error
 }
 
-// NewPrefix returns a prefix of NATS keys, which must end in '.' unless the table has only one key. If err is not nil,
-// reads with the prefix return it. It is for generated code.
-func NewPrefix[K Key](natsKeyPrefix []byte, err error) Prefix[K] {
-	if err != nil {
-		return Prefix[K]{invalidPrefix(err)}
-	}
-	return Prefix[K]{rawPrefix{text: string(natsKeyPrefix)}}
-}
-
 // String returns the prefix of NATS keys. For an invalid prefix it returns "!(reason)", which a scope refuses.
 func (p Prefix[K]) String() string { return p.raw.text }
 

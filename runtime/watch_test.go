@@ -380,7 +380,7 @@ func TestWatchOfASnapshotIsRefused(t *testing.T) {
 	if n != 1 {
 		t.Errorf("%d yields", n)
 	}
-	broken := runtime.NewPrefix[ft.RouteKey](nil, rig.ErrHook)
+	broken := runtime.InvalidPrefix[ft.RouteKey](rig.ErrHook)
 	for _, err := range tb.Routes.Watch(testkit.Context(t), []ft.RoutePrefix{broken}) {
 		if !errors.Is(err, rig.ErrHook) {
 			t.Errorf("watch of a broken prefix: %v", err)

@@ -192,7 +192,7 @@ func (s *ItemSchema) Desc() *runtime.Desc[ItemKey, *Item] {
 				return nil
 			},
 		})
-		runtime.ParseEvent(s.of, runtime.RawEntry{Key: "item.x.y", Op: runtime.OpDelete})
+		s.of.Parse(runtime.RawEntry{Key: "item.x.y", Op: runtime.OpDelete})
 	})
 	return s.of
 }
@@ -203,7 +203,7 @@ func (s *ItemSchema) Register(b *runtime.Builder, opts ...runtime.TableOption) (
 
 // Parse judges one entry by the version.
 func (s *ItemSchema) Parse(e runtime.RawEntry) (runtime.Event[ItemKey, *Item], *runtime.Rejection) {
-	return runtime.ParseEvent(s.Desc(), e)
+	return s.Desc().Parse(e)
 }
 
 func (s *ItemSchema) String() string {

@@ -122,7 +122,7 @@ func (e *emitter) handles() {
 	if e.From != "" {
 		return
 	}
-	register := "Register" // not RegisterAs: for its type parameter the compiler generates every method of the table twice more
+	register := "Register"
 	if !e.Ordered() {
 		register = "RegisterUnordered"
 	}

@@ -22,7 +22,6 @@ type example struct {
 	generated string   // the folder in dir that buf writes
 	workspace string   // the folder in fold's module that has its buf files, if not dir
 	packages  []string // the folders in dir with further Go files
-	required  string   // a file in dir, without which fold's version of the example is too old to copy
 	omitted   []string // the files in dir that work only in fold's module
 	extras    []string // the files elsewhere in fold's module that go to the top of the copy
 	next      string
@@ -43,7 +42,6 @@ var examples = map[string]example{
 		generated: "gen/ring",
 		workspace: "examples/routes/tunnel",
 		packages:  []string{"ring"},
-		required:  "register.go",
 		omitted:   []string{"main_test.go", "ring/readme_test.go"},
 		next:      "Next, run go test ./... in the copy, or go run . for a demo with NATS inside.\n",
 	},
@@ -115,23 +113,16 @@ func (p project) copyExample(e example, importPath string, inModule bool) (next 
 
 // origins maps the path of each file in a copy to its path in source, which is fold's module.
 func (e example) origins(source fs.FS) (map[string]string, error) {
-	has := func(name string) bool {
-		_, err := fs.Stat(source, path.Join(e.dir, name))
-		return !errors.Is(err, fs.ErrNotExist)
-	}
-	if !has(cmp.Or(e.required, "main.go")) {
+	if _, err := fs.Stat(source, path.Join(e.dir, readmeSource)); errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("this version of fold has no %s to copy; upgrade it", e.dir)
 	}
 
-	origins := map[string]string{e.schema: path.Join(e.dir, e.schema)}
+	origins := map[string]string{e.schema: path.Join(e.dir, e.schema), readme: path.Join(e.dir, readmeSource)}
 	for _, name := range []string{"buf.yaml", "buf.gen.yaml", "third_party/" + options} {
 		origins[name] = path.Join(cmp.Or(e.workspace, e.dir), name)
 	}
 	for _, origin := range e.extras {
 		origins[path.Base(origin)] = origin
-	}
-	if has(readmeSource) { // older versions have none
-		origins[readme] = path.Join(e.dir, readmeSource)
 	}
 
 	// A checkout may also have a binary or a store in these folders.

@@ -107,9 +107,6 @@ func (p project) start(files map[string][]byte, schema string) (err error) {
 	if files["third_party/"+options], err = p.addFold(tools); err != nil {
 		return err
 	}
-	if p.pluginLacks("remove_stale") {
-		files["buf.gen.yaml"] = withoutRemoveStale(files["buf.gen.yaml"])
-	}
 	if err := p.write(files); err != nil {
 		return err
 	}
@@ -156,7 +153,7 @@ func (p project) checkFree(files map[string][]byte, schema, generated string) er
 	var taken []string
 	for name, text := range files {
 		have, err := os.ReadFile(p.path(name))
-		if !errors.Is(err, fs.ErrNotExist) && !bytes.Equal(have, text) && !bytes.Equal(have, asReleased(text)) {
+		if !errors.Is(err, fs.ErrNotExist) && !bytes.Equal(have, text) {
 			taken = append(taken, name)
 		}
 	}
@@ -236,30 +233,7 @@ func (p project) generate(schema string) error {
 	if err := p.run(append(bufGenerate(p.log), "--path", schema)...); err != nil {
 		return err
 	}
-	if err := p.run("go", "mod", "tidy"); err != nil {
-		return err
-	}
-	if p.pluginLacks("\n  generate ") {
-		fmt.Fprintln(p.log, "This module's fold is too old for go generate, so upgrade it, or run: buf generate")
-	}
-	return nil
-}
-
-// pluginLacks reports whether the help of the module's plugin lacks a text. An existing module keeps its version of fold, which
-// may be older than this program.
-func (p project) pluginLacks(text string) bool {
-	help, err := p.output("go", "tool", "protoc-gen-fold", "--help")
-	return err == nil && !strings.Contains(help, text)
-}
-
-var removeStaleLine = regexp.MustCompile(`(?m)^ *- remove_stale=.*\n`)
-
-func withoutRemoveStale(text []byte) []byte { return removeStaleLine.ReplaceAll(text, nil) }
-
-// asReleased returns a file as the init of earlier releases wrote it.
-func asReleased(text []byte) []byte {
-	const natural = "{\n  bucket: \"edge\"\n  keys: KEYS_NATURAL\n}"
-	return bytes.Replace(withoutRemoveStale(text), []byte(`{bucket: "edge"}`), []byte(natural), 1)
+	return p.run("go", "mod", "tidy")
 }
 
 // in returns the project in another directory.

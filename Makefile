@@ -223,7 +223,7 @@ dst-deep: dst-binary ## The same with every pair of faults in every combination,
 .PHONY: random-deep
 random-deep: testtools ## Run many more random schedules, kills, nodes, owned rows and incidents than make test-long does
 	$(GO) test -timeout $(TIMEOUT) -run '^TestRandomSchedules$$' ./internal/proof/following -fold.schedules 1000
-	$(GO) test -timeout $(TIMEOUT) -run '^TestKilledAtAnyMoment$$' ./runtime/artifact/rounds -fold.kills 400
+	$(GO) test -timeout $(TIMEOUT) -run '^TestKilledAtAnyMoment$$' ./internal/proof/publishing -fold.kills 400
 	$(GO) test -timeout $(TIMEOUT) -run '^TestManyNodesCauseOneExportAndTakeTurns$$' ./internal/proof/healing -fold.nodes 1000
 	$(GO) test -timeout $(TIMEOUT) -run '^TestKilledOwner$$' ./internal/proof/owners -fold.rows 10000
 	INCIDENTS=$(or $(INCIDENTS),20) $(GO) test -timeout 2h -run '^TestIncidents$$' -parallel 12 ./internal/proof/drill

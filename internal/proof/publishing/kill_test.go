@@ -1,4 +1,4 @@
-package rounds_test
+package publishing
 
 import (
 	"context"

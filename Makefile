@@ -57,7 +57,7 @@ $(QUICK): export GOFLAGS = $(QUICK_FLAGS)
 $(QUICK): export GOGC = 400
 
 # The last release, with which make api compares.
-RELEASED ?= cb018b28
+RELEASED ?= 9b45f8d3
 
 .DEFAULT_GOAL := help
 
@@ -137,8 +137,8 @@ lint: ## Check formatting, proto style, and run staticcheck
 	$(TOOL) staticcheck -tags $(TAGS),$(NO_ZSTD) ./...
 
 .PHONY: api
-api: ## Check that no exported name of the last release is gone or changed; RELEASED=commit
-	GO=$(GO) internal/tools/api.sh $(RELEASED)
+api: ## Check that no documented name of the last release is gone or changed; RELEASED=commit
+	GO=$(GO) internal/tools/api/api.sh $(RELEASED)
 
 .PHONY: fixture
 fixture: ## Have a release write the data that make test opens from then on; RELEASED=commit

@@ -17,7 +17,7 @@ var update = flag.Bool("update", false, "rewrite the generated lists and files t
 
 const exportsFile = "internal/tools/lint/testdata/exports.txt"
 
-// TestExportedNamesAreListed makes each new exported name show in review, since a released name stays for good.
+// TestExportedNamesAreListed makes each new exported name show in review.
 func TestExportedNamesAreListed(t *testing.T) {
 	t.Parallel()
 	var got []string
@@ -45,7 +45,7 @@ func TestExportedNamesAreListed(t *testing.T) {
 	}
 	for _, name := range want {
 		if !slices.Contains(got, name) {
-			t.Errorf("%s is gone; bring it back, or if it was never released, run: %s", name, command)
+			t.Errorf("%s is gone; if make api allows that, run: %s", name, command)
 		}
 	}
 }

@@ -45,7 +45,7 @@ func TestModelledDecisionsShip(t *testing.T) {
 		t.Fatalf("the models call only %d functions of the product", len(modelled))
 	}
 	decisions := maps.Clone(modelled)
-	for name := range code.callsIn("runtime/protocol") { // released functions stay, also when nothing calls them
+	for name := range code.callsIn("runtime/protocol") { // public functions count, also when nothing calls them
 		decisions[name] = true
 	}
 	unused := slices.DeleteFunc(product.unused(decisions), func(name string) bool { return !modelled[name] })

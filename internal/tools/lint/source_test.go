@@ -18,6 +18,7 @@ var programs = []string{
 	"internal/proof/crash", "internal/proof/streamchaos/cmd", "internal/proof/life/cmd",
 	"internal/proof/partitions/cmd",
 	"internal/tools/optiondoc", "internal/tools/release", "internal/tools/luck", "internal/tools/suite/cmd",
+	"internal/tools/api",
 }
 
 // allowed lists the exceptions for library code, by file, function and call, each with its reason.

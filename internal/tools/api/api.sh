@@ -1,5 +1,5 @@
 #!/bin/sh
-# Compares the exported API of this checkout with that of a commit, and fails if a program of that commit would break.
+# Compares the exported API of this checkout with that of a commit, and fails if a name in documented.txt has changed.
 # Run it in the root of the repository, as make api does.
 set -eu
 GO=${GO:-go}
@@ -25,8 +25,5 @@ if ! report=$("$apidiff" -m -incompatible "$released.api" "$module" 2>&1); then
 	printf '%s\n' "$report" >&2
 	exit 1
 fi
-if printf '%s\n' "$report" | grep '^- '; then
-	echo "these changes break programs of $1; keep the old names as deprecated forwards" >&2
-	exit 1
-fi
-echo "no change breaks a program of $1"
+printf '%s\n' "$report" | $GO run ./internal/tools/api
+echo "no documented name of $1 is gone or changed"

@@ -19,7 +19,8 @@ func TestTopShowsKeysThatFailToReconcile(t *testing.T) {
 	}}}
 	report.Problems = []foldhttp.Problem{foldhttp.Problem(problem.Of(report.Status.Conditions(time.Now()))[0])}
 	one := target{Report: &foldhttp.Report{Folds: []foldhttp.FoldReport{report}}}
-	lines, _ := fleetFrame{Nodes: []fleet.Node{{Name: "a", Problems: problem.Names(report.Status.Conditions(time.Now()))}}}.lines(lineWidth)
+	names := problem.Names(report.Status.Conditions(time.Now()))
+	lines, _ := fleetFrame{Nodes: []fleet.Node{{Name: "a", Problems: names}}}.lines(lineWidth)
 	table, _ := topTable(topLines([]target{one}, []target{{}}), 0).Lines()
 	lines = append(lines, table...)
 	var details strings.Builder

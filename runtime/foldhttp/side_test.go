@@ -24,8 +24,9 @@ func wantProblems(t *testing.T, f *runtime.Fold, want ...string) {
 	t.Helper()
 	s := f.Status()
 	s.Store.TotalBytes = 0 // the test's disk may be low
-	if got := problem.Names(s.Conditions(time.Now())); !slices.Equal(got, want) || len(problem.Of(s.Conditions(time.Now()))) != len(want) {
-		t.Errorf("problems %v, want %q", problem.Of(s.Conditions(time.Now())), want)
+	states := s.Conditions(time.Now())
+	if got := problem.Names(states); !slices.Equal(got, want) || len(problem.Of(states)) != len(want) {
+		t.Errorf("problems %v, want %q", problem.Of(states), want)
 	}
 }
 

@@ -34,7 +34,7 @@ LUCK       = $(GO) run ./internal/tools/luck -runs $(or $(RUNS),5) -busy $(or $(
 # A race ends its process at once. Otherwise nobody would read the report of a child that a test kills later.
 RACE       = CGO_ENABLED=1 GORACE=halt_on_error=1 $(GO) test -race -vet=off $(TESTFLAGS)
 # make race-short runs all tests of the first packages, and some of the others.
-RACE_WHOLE := ./internal/row/resident ./internal/store/rowfile ./internal/store/blockmap ./internal/fold/follower
+RACE_WHOLE := ./internal/row/resident ./internal/store/rowfile ./internal/store/blockmap ./internal/follow/follower
 RACE_PARTS := ./internal/proof/nodes ./runtime ./runtime/store/pebblestore
 
 # With this tag, Pebble does not compile zstd in C, which no store uses.

@@ -7,10 +7,10 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/typedfold/fold/internal/fold/follower"
-	"github.com/typedfold/fold/internal/fold/task"
+	"github.com/typedfold/fold/internal/follow/follower"
 	"github.com/typedfold/fold/internal/nats/natsdial"
-	"github.com/typedfold/fold/internal/nats/pace"
+	"github.com/typedfold/fold/internal/sys/pace"
+	"github.com/typedfold/fold/internal/sys/task"
 	runtime "github.com/typedfold/fold/runtime"
 )
 

@@ -9,8 +9,8 @@ import (
 	"connectrpc.com/connect"
 
 	novav1 "github.com/typedfold/fold/gen/go/nova/v1"
+	"github.com/typedfold/fold/internal/kv/elect"
 	"github.com/typedfold/fold/internal/nova"
-	"github.com/typedfold/fold/internal/sys/elect"
 )
 
 // Term is the time for which this process is a stream's only writer. It is safe for concurrent use.

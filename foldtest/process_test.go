@@ -16,7 +16,7 @@ import (
 	tunnelsv1 "github.com/typedfold/fold/examples/routes/gen/tunnels/v1"
 	"github.com/typedfold/fold/examples/routes/gen/tunnels/v1/tunnelsv1fold"
 	"github.com/typedfold/fold/foldtest"
-	"github.com/typedfold/fold/internal/node/problem"
+	"github.com/typedfold/fold/internal/follow/problem"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
 )

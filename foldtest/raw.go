@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/typedfold/fold"
-	"github.com/typedfold/fold/internal/fold/follower"
+	"github.com/typedfold/fold/internal/follow/follower"
 	"github.com/typedfold/fold/runtime/kv"
 )
 

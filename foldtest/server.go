@@ -9,10 +9,10 @@ import (
 
 	novav1 "github.com/typedfold/fold/gen/go/nova/v1"
 	"github.com/typedfold/fold/gen/go/nova/v1/novav1connect"
+	"github.com/typedfold/fold/internal/fold/projection"
+	"github.com/typedfold/fold/internal/kv/elect"
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/rpcerr"
-	"github.com/typedfold/fold/internal/projection"
-	"github.com/typedfold/fold/internal/sys/elect"
 	"github.com/typedfold/fold/runtime/protocol"
 )
 

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	node "github.com/typedfold/fold"
-	"github.com/typedfold/fold/internal/capability"
+	"github.com/typedfold/fold/internal/store/capability"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/rig"

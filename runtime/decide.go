@@ -10,8 +10,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/typedfold/fold/internal/machine"
-	"github.com/typedfold/fold/internal/projection"
+	"github.com/typedfold/fold/internal/fold/projection"
+	"github.com/typedfold/fold/internal/follow/machine"
 	"github.com/typedfold/fold/internal/row/index"
 	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/runtime/kv"

@@ -6,8 +6,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/row/index"
+	"github.com/typedfold/fold/internal/sys/task"
 	"github.com/typedfold/fold/runtime/store"
 )
 

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/typedfold/fold/internal/capability"
+	"github.com/typedfold/fold/internal/store/capability"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/ondisk"

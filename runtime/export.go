@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"sync"
 
-	"github.com/typedfold/fold/internal/fold/follower"
+	"github.com/typedfold/fold/internal/follow/follower"
 	"github.com/typedfold/fold/runtime/artifact"
 )
 

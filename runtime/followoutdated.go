@@ -6,10 +6,10 @@ import (
 	"fmt"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
-	"github.com/typedfold/fold/internal/capability"
-	"github.com/typedfold/fold/internal/fold/badrow"
-	"github.com/typedfold/fold/internal/fold/follower"
+	"github.com/typedfold/fold/internal/follow/badrow"
+	"github.com/typedfold/fold/internal/follow/follower"
 	"github.com/typedfold/fold/internal/row/migrate"
+	"github.com/typedfold/fold/internal/store/capability"
 	"github.com/typedfold/fold/runtime/kv"
 )
 

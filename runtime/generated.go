@@ -12,8 +12,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/typedfold/fold/runtime/keyenc"
-	"github.com/typedfold/fold/runtime/schema"
+	"github.com/typedfold/fold/internal/row/keyenc"
+	"github.com/typedfold/fold/internal/row/schema"
 	"github.com/typedfold/fold/runtime/store"
 )
 

@@ -3,8 +3,8 @@ package fold
 import (
 	"errors"
 
-	"github.com/typedfold/fold/internal/fold/badrow"
-	"github.com/typedfold/fold/internal/fold/follower"
+	"github.com/typedfold/fold/internal/follow/badrow"
+	"github.com/typedfold/fold/internal/follow/follower"
 	"github.com/typedfold/fold/runtime/kv"
 )
 

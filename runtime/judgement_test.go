@@ -13,12 +13,12 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/typedfold/fold/internal/row/keyenc"
 	"github.com/typedfold/fold/internal/testkit"
 	judgev1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/judge/v1"
 	jd "github.com/typedfold/fold/internal/testkit/foldtest/gen/judge/v1/judgev1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
 	runtime "github.com/typedfold/fold/runtime"
-	"github.com/typedfold/fold/runtime/keyenc"
 )
 
 // judged is one table that is judged in both ways.

@@ -9,7 +9,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"github.com/typedfold/fold/runtime/keyenc"
+	"github.com/typedfold/fold/internal/row/keyenc"
 )
 
 // hopKey is what is generated for "hop.{tenant}.{zone}.{weight}.{state}.x.{up}.{id}.{mask}.{path...}".

@@ -11,10 +11,10 @@ import (
 
 	"github.com/typedfold/fold/internal/fold/plan"
 	"github.com/typedfold/fold/internal/row/index"
+	"github.com/typedfold/fold/internal/row/keyenc"
 	"github.com/typedfold/fold/internal/row/rowcodec"
-	"github.com/typedfold/fold/runtime/keyenc"
+	"github.com/typedfold/fold/internal/row/schema"
 	"github.com/typedfold/fold/runtime/kv"
-	"github.com/typedfold/fold/runtime/schema"
 	"github.com/typedfold/fold/runtime/store"
 )
 

@@ -12,8 +12,8 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"github.com/typedfold/fold/internal/row/keyenc"
 	"github.com/typedfold/fold/internal/row/rowcodec"
-	"github.com/typedfold/fold/runtime/keyenc"
 )
 
 // Time is a Timestamp in a key struct: seconds since 1970 in UTC, and nanoseconds that count forward from them, 0 to

@@ -8,14 +8,14 @@ import (
 	"sync"
 	"time"
 
-	"github.com/typedfold/fold/internal/bucket"
-	"github.com/typedfold/fold/internal/fold/condition"
-	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/fold/owners"
-	"github.com/typedfold/fold/internal/fold/task"
-	"github.com/typedfold/fold/internal/machine"
+	"github.com/typedfold/fold/internal/follow/condition"
+	"github.com/typedfold/fold/internal/follow/follower"
+	"github.com/typedfold/fold/internal/follow/machine"
+	"github.com/typedfold/fold/internal/kv/bucket"
+	"github.com/typedfold/fold/internal/kv/elect"
 	"github.com/typedfold/fold/internal/sys/backoff"
-	"github.com/typedfold/fold/internal/sys/elect"
+	"github.com/typedfold/fold/internal/sys/task"
 	"github.com/typedfold/fold/runtime/kv"
 )
 

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/typedfold/fold/internal/bucket"
-	"github.com/typedfold/fold/internal/capability"
+	"github.com/typedfold/fold/internal/kv/bucket"
+	"github.com/typedfold/fold/internal/store/capability"
 	"github.com/typedfold/fold/internal/sys/shell"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"

@@ -12,17 +12,17 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
-	"github.com/typedfold/fold/internal/capability"
-	"github.com/typedfold/fold/internal/fold/follower"
-	"github.com/typedfold/fold/internal/projection"
+	"github.com/typedfold/fold/internal/fold/projection"
+	"github.com/typedfold/fold/internal/follow/follower"
 	"github.com/typedfold/fold/internal/row/index"
 	"github.com/typedfold/fold/internal/row/migrate"
 	"github.com/typedfold/fold/internal/row/rowcodec"
+	"github.com/typedfold/fold/internal/row/schema"
 	"github.com/typedfold/fold/internal/row/vocabulary"
+	"github.com/typedfold/fold/internal/store/capability"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/repair"
-	"github.com/typedfold/fold/runtime/schema"
 	"github.com/typedfold/fold/runtime/store"
 )
 

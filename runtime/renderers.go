@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/follower"
-	"github.com/typedfold/fold/internal/fold/settle"
+	"github.com/typedfold/fold/internal/follow/follower"
+	"github.com/typedfold/fold/internal/kv/settle"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/sys/owner"

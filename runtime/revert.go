@@ -11,8 +11,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/typedfold/fold/internal/capability"
 	"github.com/typedfold/fold/internal/fold/journal"
+	"github.com/typedfold/fold/internal/store/capability"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
 )

@@ -11,8 +11,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/typedfold/fold/internal/fold/plan"
+	"github.com/typedfold/fold/internal/fold/projection"
 	"github.com/typedfold/fold/internal/fold/reconcile"
-	"github.com/typedfold/fold/internal/projection"
 	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/internal/row/secret"
 	"github.com/typedfold/fold/internal/store/layout"

@@ -13,11 +13,11 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
-	"github.com/typedfold/fold/internal/fold/condition"
-	"github.com/typedfold/fold/internal/fold/follower"
 	"github.com/typedfold/fold/internal/fold/owners"
-	"github.com/typedfold/fold/internal/fold/task"
-	"github.com/typedfold/fold/internal/nats/outage"
+	"github.com/typedfold/fold/internal/follow/condition"
+	"github.com/typedfold/fold/internal/follow/follower"
+	"github.com/typedfold/fold/internal/sys/outage"
+	"github.com/typedfold/fold/internal/sys/task"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/condition"
 	"github.com/typedfold/fold/internal/fold/owners"
+	"github.com/typedfold/fold/internal/follow/condition"
 )
 
 // This file describes a node's work to an operator, for the page, fold status and fold top.

@@ -12,9 +12,9 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/typedfold/fold/internal/capability"
-	"github.com/typedfold/fold/internal/fold/follower"
+	"github.com/typedfold/fold/internal/follow/follower"
 	"github.com/typedfold/fold/internal/row/migrate"
+	"github.com/typedfold/fold/internal/store/capability"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/repair"

@@ -4,10 +4,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/typedfold/fold/internal/fold/follower"
-	"github.com/typedfold/fold/runtime/keyenc"
+	"github.com/typedfold/fold/internal/follow/follower"
+	"github.com/typedfold/fold/internal/row/keyenc"
+	"github.com/typedfold/fold/internal/row/schema"
 	"github.com/typedfold/fold/runtime/kv"
-	"github.com/typedfold/fold/runtime/schema"
 	"github.com/typedfold/fold/runtime/store"
 )
 

@@ -10,8 +10,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/typedfold/fold/internal/capability"
-	"github.com/typedfold/fold/internal/fold/follower"
+	"github.com/typedfold/fold/internal/follow/follower"
+	"github.com/typedfold/fold/internal/store/capability"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )

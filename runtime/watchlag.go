@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/typedfold/fold/internal/machine"
+	"github.com/typedfold/fold/internal/follow/machine"
 	"github.com/typedfold/fold/internal/sys/backoff"
 )
 

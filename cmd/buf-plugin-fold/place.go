@@ -7,7 +7,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
-	"github.com/typedfold/fold/runtime/schema"
+	"github.com/typedfold/fold/internal/row/schema"
 )
 
 // Numbers of fold.v1.Table's fields.

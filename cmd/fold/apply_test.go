@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/cli"
-	"github.com/typedfold/fold/internal/fold/bulk"
 	"github.com/typedfold/fold/internal/fold/plan"
+	"github.com/typedfold/fold/internal/kv/bulk"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/kv"

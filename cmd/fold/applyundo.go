@@ -17,10 +17,10 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/typedfold/fold/internal/cli"
-	"github.com/typedfold/fold/internal/cli/rowtext"
 	"github.com/typedfold/fold/internal/cli/tables"
 	"github.com/typedfold/fold/internal/fold/plan"
 	"github.com/typedfold/fold/internal/row/rowcodec"
+	"github.com/typedfold/fold/internal/row/rowtext"
 	"github.com/typedfold/fold/internal/row/secret"
 	"github.com/typedfold/fold/internal/sys/disk"
 	"github.com/typedfold/fold/runtime/kv"

@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/kv/bucket"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"

@@ -16,8 +16,8 @@ import (
 	"github.com/charmbracelet/x/ansi"
 
 	"github.com/typedfold/fold/internal/cli"
-	"github.com/typedfold/fold/internal/fold/condition"
-	"github.com/typedfold/fold/internal/node/problem"
+	"github.com/typedfold/fold/internal/follow/condition"
+	"github.com/typedfold/fold/internal/follow/problem"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/fleet"

@@ -15,7 +15,7 @@ import (
 
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/internal/cli"
-	"github.com/typedfold/fold/internal/natsperm"
+	"github.com/typedfold/fold/internal/nats/natsperm"
 	"github.com/typedfold/fold/internal/sys/unixsock"
 	"github.com/typedfold/fold/internal/testkit"
 	naturalv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1"

@@ -18,11 +18,11 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 
 	"github.com/typedfold/fold/internal/cli"
-	"github.com/typedfold/fold/internal/cli/rowtext"
+	"github.com/typedfold/fold/internal/row/keyenc"
 	"github.com/typedfold/fold/internal/row/rowcodec"
+	"github.com/typedfold/fold/internal/row/rowtext"
 	"github.com/typedfold/fold/internal/row/secret"
 	"github.com/typedfold/fold/runtime/foldhttp"
-	"github.com/typedfold/fold/runtime/keyenc"
 	"github.com/typedfold/fold/runtime/store"
 )
 

@@ -15,12 +15,12 @@ import (
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/node/place"
 	"github.com/typedfold/fold/internal/row/rowcodec"
+	"github.com/typedfold/fold/internal/row/schema"
 	share "github.com/typedfold/fold/internal/store/progress"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/foldhttp"
 	"github.com/typedfold/fold/runtime/repair"
-	"github.com/typedfold/fold/runtime/schema"
 	"github.com/typedfold/fold/runtime/store"
 )
 

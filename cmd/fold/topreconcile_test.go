@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/typedfold/fold/internal/node/problem"
+	"github.com/typedfold/fold/internal/follow/problem"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/fleet"
 	"github.com/typedfold/fold/runtime/foldhttp"

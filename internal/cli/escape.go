@@ -5,7 +5,7 @@ import (
 	"io"
 	"strings"
 
-	"github.com/typedfold/fold/internal/cli/spell"
+	"github.com/typedfold/fold/internal/sys/spell"
 )
 
 // EscapeLines escapes invalid UTF-8 and all control characters except tabs and newlines.

@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/settle"
 	"github.com/typedfold/fold/internal/fold/shares"
-	"github.com/typedfold/fold/internal/natsperm"
+	"github.com/typedfold/fold/internal/kv/settle"
+	"github.com/typedfold/fold/internal/nats/natsperm"
 	"github.com/typedfold/fold/internal/testkit"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"

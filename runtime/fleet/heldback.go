@@ -7,10 +7,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/typedfold/fold/internal/capability"
 	"github.com/typedfold/fold/internal/fold/ahead"
-	"github.com/typedfold/fold/internal/fold/follower"
-	"github.com/typedfold/fold/internal/fold/settle"
+	"github.com/typedfold/fold/internal/follow/follower"
+	"github.com/typedfold/fold/internal/kv/settle"
+	"github.com/typedfold/fold/internal/store/capability"
 	"github.com/typedfold/fold/runtime/kv"
 )
 

@@ -3,7 +3,7 @@ package fleet
 import (
 	"github.com/nats-io/nats.go"
 
-	"github.com/typedfold/fold/internal/natsperm"
+	"github.com/typedfold/fold/internal/nats/natsperm"
 )
 
 // On a connection with NoEcho, the server does not deliver a question to the nodes that share the connection with its sender.

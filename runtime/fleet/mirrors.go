@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/parting"
+	"github.com/typedfold/fold/internal/kv/parting"
 	"github.com/typedfold/fold/runtime/protocol"
 )
 

@@ -6,13 +6,13 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/settle"
-	"github.com/typedfold/fold/internal/nats/pace"
+	"github.com/typedfold/fold/internal/kv/settle"
 	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/internal/sys/pace"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// This file keeps the lease of a strict node, which internal/fold/settle/settle.go explains. A wait asks only the nodes in the
+// This file keeps the lease of a strict node, which internal/kv/settle/settle.go explains. A wait asks only the nodes in the
 // roster. Take a node that is cut off from NATS:
 //
 //	revision 40   a = 1   ◄ the node's cursor; its heartbeats stop, and its entry is removed from the roster

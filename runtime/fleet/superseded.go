@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/typedfold/fold/internal/fold/settle"
+	"github.com/typedfold/fold/internal/kv/settle"
 )
 
 // witnesses is how many nodes are asked what they received. Nodes with one scope receive nearly the same.

@@ -11,8 +11,8 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/typedfold/fold/internal/fold/settle"
-	"github.com/typedfold/fold/internal/nats/pace"
+	"github.com/typedfold/fold/internal/kv/settle"
+	"github.com/typedfold/fold/internal/sys/pace"
 	"github.com/typedfold/fold/runtime/kv"
 )
 

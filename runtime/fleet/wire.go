@@ -12,10 +12,10 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"github.com/nats-io/nats.go"
 
-	"github.com/typedfold/fold/internal/fold/settle"
 	"github.com/typedfold/fold/internal/fold/shares"
+	"github.com/typedfold/fold/internal/kv/settle"
 	"github.com/typedfold/fold/internal/nats/jsapi"
-	"github.com/typedfold/fold/internal/natsperm"
+	"github.com/typedfold/fold/internal/nats/natsperm"
 	"github.com/typedfold/fold/runtime/protocol"
 )
 

@@ -6,7 +6,7 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/typedfold/fold/internal/fold/condition"
+	"github.com/typedfold/fold/internal/follow/condition"
 	"github.com/typedfold/fold/internal/sys/human"
 	runtime "github.com/typedfold/fold/runtime"
 )

@@ -12,8 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/failure"
-	"github.com/typedfold/fold/internal/node/problem"
+	"github.com/typedfold/fold/internal/follow/problem"
+	"github.com/typedfold/fold/internal/sys/failure"
 	"github.com/typedfold/fold/internal/testkit"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"

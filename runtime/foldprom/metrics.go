@@ -8,9 +8,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/typedfold/fold/internal/fold/failure"
 	"github.com/typedfold/fold/internal/fold/owners"
 	"github.com/typedfold/fold/internal/sys/buildinfo"
+	"github.com/typedfold/fold/internal/sys/failure"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/protocol"
 )

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/client"
-	"github.com/typedfold/fold/internal/projection"
+	"github.com/typedfold/fold/internal/fold/projection"
 	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/runtime/kv"
 )

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/typedfold/fold/internal/nats/outage"
+	"github.com/typedfold/fold/internal/sys/outage"
 )
 
 // Sentinel errors for errors.Is. The error types of this package match them and carry the details.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/internal/nats/natsdial"
-	"github.com/typedfold/fold/internal/natsperm"
+	"github.com/typedfold/fold/internal/nats/natsperm"
 )
 
 const defaultConnectTimeout = 30 * time.Second

@@ -7,12 +7,12 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/nats/hedge"
 	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/nats/jsclient"
+	"github.com/typedfold/fold/internal/nats/natsperm"
 	"github.com/typedfold/fold/internal/nats/side"
-	"github.com/typedfold/fold/internal/natsperm"
+	"github.com/typedfold/fold/internal/sys/task"
 	"github.com/typedfold/fold/runtime/kv"
 )
 

@@ -11,8 +11,8 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/bucket"
-	"github.com/typedfold/fold/internal/fold/trim"
+	"github.com/typedfold/fold/internal/kv/bucket"
+	"github.com/typedfold/fold/internal/kv/trim"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/kv"

@@ -8,8 +8,8 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/eviction"
-	"github.com/typedfold/fold/internal/fold/trim"
+	"github.com/typedfold/fold/internal/kv/eviction"
+	"github.com/typedfold/fold/internal/kv/trim"
 	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/internal/nats/kvstream"
 	"github.com/typedfold/fold/internal/sys/backoff"

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/typedfold/fold/internal/eviction"
+	"github.com/typedfold/fold/internal/kv/eviction"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"

@@ -3,7 +3,7 @@ package repair
 import (
 	"errors"
 
-	"github.com/typedfold/fold/internal/fold/settle"
+	"github.com/typedfold/fold/internal/kv/settle"
 )
 
 // explainMove changes the reason and the hint of a refusal if the fold may have moved between a mirror and its origin.

@@ -14,9 +14,9 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/dynamicpb"
 
+	"github.com/typedfold/fold/internal/row/keyenc"
 	"github.com/typedfold/fold/internal/row/rowcodec"
-	"github.com/typedfold/fold/runtime/keyenc"
-	"github.com/typedfold/fold/runtime/schema"
+	"github.com/typedfold/fold/internal/row/schema"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 )

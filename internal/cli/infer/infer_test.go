@@ -14,8 +14,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/tools/txtar"
 
+	"github.com/typedfold/fold/internal/row/schema"
 	"github.com/typedfold/fold/internal/testkit"
-	"github.com/typedfold/fold/runtime/schema"
 )
 
 var update = flag.Bool("update", false, "rewrite testdata/schemas.golden")

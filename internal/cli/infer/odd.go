@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/typedfold/fold/runtime/keyenc"
+	"github.com/typedfold/fold/internal/row/keyenc"
 )
 
 // idTypes are the types of variables that match no word, so that a literal can share their place.

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/typedfold/fold/runtime/keyenc"
+	"github.com/typedfold/fold/internal/row/keyenc"
 )
 
 // segment is a literal, or a variable if literal is empty.

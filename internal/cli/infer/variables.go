@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/typedfold/fold/runtime/keyenc"
+	"github.com/typedfold/fold/internal/row/keyenc"
 )
 
 // name returns the name of the table's message: its literals, or else the bucket's name.

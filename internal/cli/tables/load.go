@@ -23,9 +23,9 @@ import (
 	"google.golang.org/protobuf/types/descriptorpb"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/row/schema"
 	"github.com/typedfold/fold/internal/sys/bufconfig"
 	"github.com/typedfold/fold/internal/sys/textin"
-	"github.com/typedfold/fold/runtime/schema"
 )
 
 // Load reads the schema in a folder of proto files, in one such file, or in an image. It uses no network.

@@ -6,8 +6,8 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/typedfold/fold/internal/eviction"
 	"github.com/typedfold/fold/internal/fold/plan"
+	"github.com/typedfold/fold/internal/kv/eviction"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/typedfold/fold/internal/nats/pace"
+	"github.com/typedfold/fold/internal/sys/pace"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )

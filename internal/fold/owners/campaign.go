@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/typedfold/fold/internal/bucket"
-	"github.com/typedfold/fold/internal/sys/elect"
+	"github.com/typedfold/fold/internal/kv/bucket"
+	"github.com/typedfold/fold/internal/kv/elect"
 	"github.com/typedfold/fold/runtime/kv"
 )
 

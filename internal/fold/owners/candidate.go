@@ -7,9 +7,9 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/failure"
-	"github.com/typedfold/fold/internal/fold/task"
-	"github.com/typedfold/fold/internal/sys/elect"
+	"github.com/typedfold/fold/internal/kv/elect"
+	"github.com/typedfold/fold/internal/sys/failure"
+	"github.com/typedfold/fold/internal/sys/task"
 )
 
 // CatchUpTimeout is how far a candidate's fold may lag, and so how long a winner keeps the others waiting while it catches up.

@@ -8,10 +8,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/condition"
-	"github.com/typedfold/fold/internal/fold/task"
-	"github.com/typedfold/fold/internal/nats/pace"
-	"github.com/typedfold/fold/internal/sys/elect"
+	"github.com/typedfold/fold/internal/follow/condition"
+	"github.com/typedfold/fold/internal/kv/elect"
+	"github.com/typedfold/fold/internal/sys/pace"
+	"github.com/typedfold/fold/internal/sys/task"
 	"github.com/typedfold/fold/runtime/kv"
 )
 

@@ -10,10 +10,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/failure"
-	"github.com/typedfold/fold/internal/fold/trim"
-	"github.com/typedfold/fold/internal/nats/outage"
-	"github.com/typedfold/fold/internal/sys/elect"
+	"github.com/typedfold/fold/internal/kv/elect"
+	"github.com/typedfold/fold/internal/kv/trim"
+	"github.com/typedfold/fold/internal/sys/failure"
+	"github.com/typedfold/fold/internal/sys/outage"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/typedfold/fold/internal/sys/elect"
+	"github.com/typedfold/fold/internal/kv/elect"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 )

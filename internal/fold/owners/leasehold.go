@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/sys/jitter"
+	"github.com/typedfold/fold/internal/sys/pace"
 	"github.com/typedfold/fold/runtime/kv"
 )
 

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/trim"
+	"github.com/typedfold/fold/internal/kv/trim"
 	"github.com/typedfold/fold/runtime/kv"
 )
 

@@ -6,8 +6,8 @@ import (
 	"maps"
 	"time"
 
+	"github.com/typedfold/fold/internal/kv/elect"
 	"github.com/typedfold/fold/internal/sys/backoff"
-	"github.com/typedfold/fold/internal/sys/elect"
 )
 
 // mirrorPause returns how long a cleaner pauses after a check of a mirror.

@@ -9,7 +9,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/typedfold/fold/internal/sys/elect"
+	"github.com/typedfold/fold/internal/kv/elect"
 	"github.com/typedfold/fold/runtime/kv"
 )
 

@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/typedfold/fold/internal/nats/pace"
+	"github.com/typedfold/fold/internal/kv/elect"
 	"github.com/typedfold/fold/internal/sys/backoff"
-	"github.com/typedfold/fold/internal/sys/elect"
 	"github.com/typedfold/fold/internal/sys/jitter"
+	"github.com/typedfold/fold/internal/sys/pace"
 )
 
 // maxRegisterPause caps the pause after a failed call of register in a session with a long TTL.

@@ -3,7 +3,7 @@ package owners
 import (
 	"testing"
 
-	"github.com/typedfold/fold/internal/fold/trim"
+	"github.com/typedfold/fold/internal/kv/trim"
 )
 
 type logOfRun struct {

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/typedfold/fold/internal/bucket"
-	"github.com/typedfold/fold/internal/sys/elect"
+	"github.com/typedfold/fold/internal/kv/bucket"
+	"github.com/typedfold/fold/internal/kv/elect"
 	"github.com/typedfold/fold/runtime/kv"
 )
 

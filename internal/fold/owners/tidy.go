@@ -8,11 +8,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/failure"
-	"github.com/typedfold/fold/internal/fold/task"
-	"github.com/typedfold/fold/internal/nats/pace"
 	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/internal/sys/failure"
 	"github.com/typedfold/fold/internal/sys/jitter"
+	"github.com/typedfold/fold/internal/sys/pace"
+	"github.com/typedfold/fold/internal/sys/task"
 	"github.com/typedfold/fold/runtime/kv"
 )
 

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/typedfold/fold/internal/kv/elect"
 	"github.com/typedfold/fold/internal/sys/backoff"
-	"github.com/typedfold/fold/internal/sys/elect"
 	"github.com/typedfold/fold/internal/sys/jitter"
 	"github.com/typedfold/fold/runtime/kv"
 )

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/condition"
+	"github.com/typedfold/fold/internal/follow/condition"
+	"github.com/typedfold/fold/internal/kv/elect"
 	"github.com/typedfold/fold/internal/sys/backoff"
-	"github.com/typedfold/fold/internal/sys/elect"
 	"github.com/typedfold/fold/runtime/kv"
 )
 

@@ -6,7 +6,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/typedfold/fold/internal/fold/bulk"
+	"github.com/typedfold/fold/internal/kv/bulk"
 )
 
 // adaptToRoom reports whether smaller parts may fit a bucket or an account that has refused part as full, and changes

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/settle"
+	"github.com/typedfold/fold/internal/kv/settle"
 )
 
 // A node that was shut down has left the roster, so nobody can ask how far it was. But it can't be much further than a

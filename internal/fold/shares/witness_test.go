@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/settle"
+	"github.com/typedfold/fold/internal/kv/settle"
 	"github.com/typedfold/fold/runtime/kv"
 )
 

@@ -13,11 +13,11 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/kv/bucket"
 	"github.com/typedfold/fold/internal/nats/hedge"
 	"github.com/typedfold/fold/internal/nats/jsapi"
-	"github.com/typedfold/fold/internal/nats/pace"
-	"github.com/typedfold/fold/internal/natsperm"
+	"github.com/typedfold/fold/internal/nats/natsperm"
+	"github.com/typedfold/fold/internal/sys/pace"
 )
 
 // API sends JetStream API requests over one connection, each with a deadline.

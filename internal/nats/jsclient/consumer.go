@@ -16,7 +16,7 @@ import (
 	"github.com/nats-io/nuid"
 
 	"github.com/typedfold/fold/internal/nats/jsapi"
-	"github.com/typedfold/fold/internal/natsperm"
+	"github.com/typedfold/fold/internal/nats/natsperm"
 	"github.com/typedfold/fold/internal/sys/backoff"
 )
 

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/typedfold/fold/internal/natsperm"
+	"github.com/typedfold/fold/internal/nats/natsperm"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/typedfold/fold/internal/nats/pace"
+	"github.com/typedfold/fold/internal/sys/pace"
 )
 
 // This file sends the requests of a heartbeat, which pace.Urgent marks, through package hedge. The code that leads here

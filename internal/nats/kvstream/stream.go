@@ -13,10 +13,10 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/kv/bucket"
 	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/internal/nats/natsdial"
-	"github.com/typedfold/fold/internal/nats/outage"
+	"github.com/typedfold/fold/internal/sys/outage"
 	"github.com/typedfold/fold/runtime/kv"
 )
 

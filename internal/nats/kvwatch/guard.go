@@ -7,10 +7,10 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/eviction"
+	"github.com/typedfold/fold/internal/kv/eviction"
 	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/internal/nats/kvstream"
-	"github.com/typedfold/fold/internal/nats/pace"
+	"github.com/typedfold/fold/internal/sys/pace"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )

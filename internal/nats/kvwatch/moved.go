@@ -5,7 +5,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/fold/settle"
+	"github.com/typedfold/fold/internal/kv/settle"
 	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"

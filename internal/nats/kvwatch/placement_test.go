@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/trim"
+	"github.com/typedfold/fold/internal/kv/trim"
 	"github.com/typedfold/fold/runtime/kv"
 )
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/task"
+	"github.com/typedfold/fold/internal/sys/task"
 )
 
 // Checker returns the check that Keep repeats.

@@ -10,9 +10,9 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/fold/kept"
 	"github.com/typedfold/fold/internal/fold/shares"
-	"github.com/typedfold/fold/internal/natsperm"
+	"github.com/typedfold/fold/internal/follow/kept"
+	"github.com/typedfold/fold/internal/nats/natsperm"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 )

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"sync"
 
-	"github.com/typedfold/fold/internal/fold/failure"
-	"github.com/typedfold/fold/internal/fold/task"
+	"github.com/typedfold/fold/internal/sys/failure"
+	"github.com/typedfold/fold/internal/sys/task"
 	"github.com/typedfold/fold/runtime/kv"
 )
 

@@ -13,9 +13,9 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/typedfold/fold/internal/fold/follower"
-	"github.com/typedfold/fold/internal/fold/kept"
-	"github.com/typedfold/fold/internal/natsperm"
+	"github.com/typedfold/fold/internal/follow/follower"
+	"github.com/typedfold/fold/internal/follow/kept"
+	"github.com/typedfold/fold/internal/nats/natsperm"
 	"github.com/typedfold/fold/runtime/artifact/transport"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -182,7 +182,7 @@ func (a *answerer) send(subject string, answer kept.Answer) {
 	}
 }
 
-// answer first applies all that the asker takes for evicted. internal/bucket/kept.go shows why.
+// answer first applies all that the asker takes for evicted. internal/kv/bucket/kept.go shows why.
 func (a *answerer) answer(q *kept.Question) (_ kept.Answer, err error) {
 	began := time.Now()
 	within, cancel := context.WithTimeout(a.ctx, catchUpWait)

@@ -9,7 +9,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/typedfold/fold/internal/fold/follower"
+	"github.com/typedfold/fold/internal/follow/follower"
 )
 
 // This file is for a bucket whose programs differ in their tables. A node that drops the evicted rows of a table is of

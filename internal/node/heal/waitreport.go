@@ -4,8 +4,8 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/typedfold/fold/internal/eviction"
-	"github.com/typedfold/fold/internal/fold/failure"
+	"github.com/typedfold/fold/internal/kv/eviction"
+	"github.com/typedfold/fold/internal/sys/failure"
 	"github.com/typedfold/fold/runtime/artifact/transport"
 	"github.com/typedfold/fold/runtime/kv"
 )

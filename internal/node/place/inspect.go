@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/typedfold/fold/internal/capability"
+	"github.com/typedfold/fold/internal/store/capability"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/store"
 )

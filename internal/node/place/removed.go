@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/failure"
-	"github.com/typedfold/fold/internal/fold/task"
+	"github.com/typedfold/fold/internal/sys/failure"
+	"github.com/typedfold/fold/internal/sys/task"
 )
 
 const checkFilesEvery = 10 * time.Second

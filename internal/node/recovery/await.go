@@ -8,7 +8,7 @@ import (
 
 	"github.com/typedfold/fold/internal/fold/ahead"
 	"github.com/typedfold/fold/internal/fold/shares"
-	"github.com/typedfold/fold/internal/nats/setup"
+	"github.com/typedfold/fold/internal/node/setup"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 )

@@ -12,8 +12,8 @@ import (
 	"github.com/nats-io/nuid"
 
 	"github.com/typedfold/fold/internal/nats/jsapi"
+	"github.com/typedfold/fold/internal/nats/natsperm"
 	"github.com/typedfold/fold/internal/nats/pullbudget"
-	"github.com/typedfold/fold/internal/natsperm"
 )
 
 const (

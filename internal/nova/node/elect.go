@@ -7,9 +7,9 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/typedfold/fold/internal/kv/elect"
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/sequencer"
-	"github.com/typedfold/fold/internal/sys/elect"
 )
 
 // opElect forwards a Ballot.

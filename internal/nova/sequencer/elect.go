@@ -3,8 +3,8 @@ package sequencer
 import (
 	"context"
 
+	"github.com/typedfold/fold/internal/kv/elect"
 	"github.com/typedfold/fold/internal/nova"
-	"github.com/typedfold/fold/internal/sys/elect"
 	"github.com/typedfold/fold/runtime/protocol"
 )
 

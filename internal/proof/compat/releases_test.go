@@ -16,9 +16,9 @@ import (
 
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/client"
-	"github.com/typedfold/fold/internal/capability"
 	"github.com/typedfold/fold/internal/proof/compat/testdata/program"
 	"github.com/typedfold/fold/internal/proof/compat/testdata/program/pb"
+	"github.com/typedfold/fold/internal/store/capability"
 	"github.com/typedfold/fold/internal/store/groups"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"

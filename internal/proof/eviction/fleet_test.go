@@ -15,7 +15,7 @@ import (
 
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
-	"github.com/typedfold/fold/internal/nats/setup"
+	"github.com/typedfold/fold/internal/node/setup"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/internal/testkit/nodetest"

@@ -11,7 +11,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold"
-	"github.com/typedfold/fold/internal/node/problem"
+	"github.com/typedfold/fold/internal/follow/problem"
 	"github.com/typedfold/fold/internal/testkit"
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/typedfold/fold/internal/sys/elect"
+	"github.com/typedfold/fold/internal/kv/elect"
 	"github.com/typedfold/fold/internal/testkit"
 	ownedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"

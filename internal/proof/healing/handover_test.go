@@ -19,8 +19,8 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold"
-	"github.com/typedfold/fold/internal/fold/follower"
-	"github.com/typedfold/fold/internal/fold/kept"
+	"github.com/typedfold/fold/internal/follow/follower"
+	"github.com/typedfold/fold/internal/follow/kept"
 	"github.com/typedfold/fold/internal/node/heal"
 	"github.com/typedfold/fold/internal/testkit"
 	lifev1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/life/v1"

@@ -17,7 +17,7 @@ import (
 	tunnelsv1 "github.com/typedfold/fold/examples/routes/gen/tunnels/v1"
 	"github.com/typedfold/fold/examples/routes/gen/tunnels/v1/tunnelsv1fold"
 	"github.com/typedfold/fold/foldtest"
-	"github.com/typedfold/fold/internal/nats/setup"
+	"github.com/typedfold/fold/internal/node/setup"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/testkit"
 	tallyv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"

@@ -21,8 +21,8 @@ import (
 
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/foldtest"
-	"github.com/typedfold/fold/internal/bucket"
-	"github.com/typedfold/fold/internal/fold/start"
+	"github.com/typedfold/fold/internal/follow/start"
+	"github.com/typedfold/fold/internal/kv/bucket"
 	"github.com/typedfold/fold/internal/testkit"
 	naturalv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"

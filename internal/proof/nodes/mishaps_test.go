@@ -12,7 +12,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold"
-	"github.com/typedfold/fold/internal/nats/setup"
+	"github.com/typedfold/fold/internal/node/setup"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/life/v1/lifev1fold"
 	"github.com/typedfold/fold/runtime/kv"

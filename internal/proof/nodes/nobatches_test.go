@@ -9,9 +9,9 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold"
-	"github.com/typedfold/fold/internal/fold/failure"
-	"github.com/typedfold/fold/internal/nats/setup"
-	"github.com/typedfold/fold/internal/node/problem"
+	"github.com/typedfold/fold/internal/follow/problem"
+	"github.com/typedfold/fold/internal/node/setup"
+	"github.com/typedfold/fold/internal/sys/failure"
 	"github.com/typedfold/fold/internal/testkit"
 	naturalv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"

@@ -13,9 +13,9 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold"
-	"github.com/typedfold/fold/internal/nats/setup"
+	"github.com/typedfold/fold/internal/nats/natsperm"
 	"github.com/typedfold/fold/internal/nats/side"
-	"github.com/typedfold/fold/internal/natsperm"
+	"github.com/typedfold/fold/internal/node/setup"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/internal/testkit/nodetest"

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold"
-	"github.com/typedfold/fold/internal/fold/follower"
+	"github.com/typedfold/fold/internal/follow/follower"
 	"github.com/typedfold/fold/internal/store/safety"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/nodetest"

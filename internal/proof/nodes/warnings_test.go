@@ -14,7 +14,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold"
-	"github.com/typedfold/fold/internal/node/problem"
+	"github.com/typedfold/fold/internal/follow/problem"
 	"github.com/typedfold/fold/internal/testkit"
 	gatewayv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/gateway/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/gateway/v1/gatewayv1fold"

@@ -15,8 +15,8 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/fold/trim"
-	"github.com/typedfold/fold/internal/natsperm"
+	"github.com/typedfold/fold/internal/kv/trim"
+	"github.com/typedfold/fold/internal/nats/natsperm"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"

@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/typedfold/fold/internal/bucket"
 	"github.com/typedfold/fold/internal/fold/owners"
+	"github.com/typedfold/fold/internal/kv/bucket"
 	"github.com/typedfold/fold/internal/testkit"
 	ownedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"

@@ -6,10 +6,10 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/fold/parting"
-	"github.com/typedfold/fold/internal/fold/task"
-	"github.com/typedfold/fold/internal/fold/trim"
-	"github.com/typedfold/fold/internal/nats/setup"
+	"github.com/typedfold/fold/internal/kv/parting"
+	"github.com/typedfold/fold/internal/kv/trim"
+	"github.com/typedfold/fold/internal/node/setup"
+	"github.com/typedfold/fold/internal/sys/task"
 	"github.com/typedfold/fold/internal/testkit"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"

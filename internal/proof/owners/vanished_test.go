@@ -10,9 +10,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/condition"
 	"github.com/typedfold/fold/internal/fold/owners"
-	"github.com/typedfold/fold/internal/fold/task"
+	"github.com/typedfold/fold/internal/follow/condition"
+	"github.com/typedfold/fold/internal/sys/task"
 	"github.com/typedfold/fold/internal/testkit"
 	ownedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/typedfold/fold/internal/projection"
+	"github.com/typedfold/fold/internal/fold/projection"
 	"github.com/typedfold/fold/internal/testkit"
 	pb "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
 	tf "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"

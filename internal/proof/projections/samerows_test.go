@@ -9,7 +9,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protowire"
 
-	"github.com/typedfold/fold/internal/fold/condition"
+	"github.com/typedfold/fold/internal/follow/condition"
 	"github.com/typedfold/fold/internal/testkit"
 	runtime "github.com/typedfold/fold/runtime"
 )

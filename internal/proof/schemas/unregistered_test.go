@@ -4,10 +4,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/typedfold/fold/internal/row/schema"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/rig"
 	"github.com/typedfold/fold/runtime/kv"
-	"github.com/typedfold/fold/runtime/schema"
 	"github.com/typedfold/fold/runtime/store"
 )
 

@@ -9,8 +9,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/typedfold/fold/internal/capability"
 	"github.com/typedfold/fold/internal/row/rowcodec"
+	"github.com/typedfold/fold/internal/store/capability"
 	"github.com/typedfold/fold/internal/store/groups"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/store/progress"

@@ -9,9 +9,9 @@ import (
 
 	"github.com/typedfold/fold/internal/row/pattern"
 	"github.com/typedfold/fold/internal/row/rowcodec"
+	"github.com/typedfold/fold/internal/row/schema"
 	"github.com/typedfold/fold/internal/row/wire"
 	"github.com/typedfold/fold/runtime/kv"
-	"github.com/typedfold/fold/runtime/schema"
 	"github.com/typedfold/fold/runtime/store"
 )
 

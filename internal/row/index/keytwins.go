@@ -5,7 +5,7 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/typedfold/fold/runtime/schema"
+	"github.com/typedfold/fold/internal/row/schema"
 	"github.com/typedfold/fold/runtime/store"
 )
 

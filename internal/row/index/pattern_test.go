@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/typedfold/fold/internal/row/pattern"
-	"github.com/typedfold/fold/runtime/schema"
+	"github.com/typedfold/fold/internal/row/schema"
 )
 
 func TestPatterns(t *testing.T) {

@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"github.com/typedfold/fold/internal/row/rowcodec"
+	"github.com/typedfold/fold/internal/row/schema"
 	"github.com/typedfold/fold/runtime/kv"
-	"github.com/typedfold/fold/runtime/schema"
 	"github.com/typedfold/fold/runtime/store"
 )
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"strings"
 
-	"github.com/typedfold/fold/runtime/schema"
+	"github.com/typedfold/fold/internal/row/schema"
 	"github.com/typedfold/fold/runtime/store"
 )
 

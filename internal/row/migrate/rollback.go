@@ -9,7 +9,7 @@ import (
 
 	"github.com/typedfold/fold/internal/row/index"
 	"github.com/typedfold/fold/internal/row/rowcodec"
-	"github.com/typedfold/fold/runtime/schema"
+	"github.com/typedfold/fold/internal/row/schema"
 	"github.com/typedfold/fold/runtime/store"
 )
 

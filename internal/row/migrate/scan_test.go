@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/typedfold/fold/internal/capability"
 	"github.com/typedfold/fold/internal/row/rowcodec"
+	"github.com/typedfold/fold/internal/store/capability"
 	"github.com/typedfold/fold/internal/testkit"
 	unindexedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/unindexed/v1"
 	"github.com/typedfold/fold/runtime/kv"

@@ -4,8 +4,8 @@ import (
 	"errors"
 	"strings"
 
-	"github.com/typedfold/fold/runtime/keyenc"
-	"github.com/typedfold/fold/runtime/schema"
+	"github.com/typedfold/fold/internal/row/keyenc"
+	"github.com/typedfold/fold/internal/row/schema"
 )
 
 // A parent is the leading segments of a tail, such as users/ann in users/ann/tokens/1.

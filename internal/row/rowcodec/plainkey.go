@@ -7,9 +7,9 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/typedfold/fold/runtime/keyenc"
+	"github.com/typedfold/fold/internal/row/keyenc"
+	"github.com/typedfold/fold/internal/row/schema"
 	"github.com/typedfold/fold/runtime/kv"
-	"github.com/typedfold/fold/runtime/schema"
 )
 
 // ESC writes the rare characters ` [ \ ] ^ as _a _0 _1 _2 _3, so some plain names that another client puts, such as my_app

@@ -10,9 +10,9 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/typedfold/fold/internal/row/schema"
 	"github.com/typedfold/fold/internal/row/secret"
 	"github.com/typedfold/fold/internal/row/wire"
-	"github.com/typedfold/fold/runtime/schema"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 )

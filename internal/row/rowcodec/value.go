@@ -17,8 +17,8 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
+	"github.com/typedfold/fold/internal/row/schema"
 	"github.com/typedfold/fold/internal/row/wire"
-	"github.com/typedfold/fold/runtime/schema"
 )
 
 // The Content-Type headers that writers send.

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/task"
+	"github.com/typedfold/fold/internal/sys/task"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )

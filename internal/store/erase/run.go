@@ -5,10 +5,10 @@ import (
 	"errors"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/failure"
-	"github.com/typedfold/fold/internal/fold/task"
 	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/internal/sys/failure"
 	"github.com/typedfold/fold/internal/sys/jitter"
+	"github.com/typedfold/fold/internal/sys/task"
 	"github.com/typedfold/fold/runtime/store"
 )
 

@@ -14,10 +14,10 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/dynamicpb"
 
+	"github.com/typedfold/fold/internal/row/keyenc"
+	"github.com/typedfold/fold/internal/row/schema"
 	"github.com/typedfold/fold/internal/testkit"
 	runtime "github.com/typedfold/fold/runtime"
-	"github.com/typedfold/fold/runtime/keyenc"
-	"github.com/typedfold/fold/runtime/schema"
 )
 
 // Item is a message whose type is compiled during the test, so that its schema can differ in each run of a store.

@@ -13,7 +13,7 @@ import (
 	"buf.build/gen/go/bufbuild/protovalidate/protocolbuffers/go/buf/validate"
 	"github.com/jhump/protoreflect/v2/protoprint"
 
-	"github.com/typedfold/fold/internal/fold/condition"
+	"github.com/typedfold/fold/internal/follow/condition"
 	runtime "github.com/typedfold/fold/runtime"
 )
 

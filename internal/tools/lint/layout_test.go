@@ -10,7 +10,7 @@ import (
 func TestOnlyLayoutHandlesRejectedKeys(t *testing.T) {
 	allowed := []string{
 		"runtime/reader.go", "internal/row/rowcodec/row.go", // they read a row without copying it
-		"internal/projection/seed.go", // it copies whole spaces
+		"internal/fold/projection/seed.go", // it copies whole spaces
 	}
 	spaces := regexp.MustCompile(`\.Space(Accepted|Rejected|Withheld)\b`)
 	for at, p := range packages(t) {

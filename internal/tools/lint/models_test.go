@@ -20,9 +20,9 @@ const modelsPackage = "internal/proof/modelcheck/models"
 
 // notDecisions lists the functions of the product that only models call, each with its reason.
 var notDecisions = map[string]string{
-	"(*" + module + "/internal/machine.M).AppendState":      "the checker compares states",
-	"(*" + module + "/internal/machine.M).Clone":            "the checker copies states",
-	"(*" + module + "/internal/fold/reconcile.Queue).Clone": "the checker copies states",
+	"(*" + module + "/internal/follow/machine.M).AppendState": "the checker compares states",
+	"(*" + module + "/internal/follow/machine.M).Clone":       "the checker copies states",
+	"(*" + module + "/internal/fold/reconcile.Queue).Clone":   "the checker copies states",
 }
 
 // A model proves nothing about the product if it calls a function of which the product has its own version.

@@ -33,7 +33,7 @@ var harnesses = []string{
 var (
 	// Packages that compile quickly give early results. The longest follow, so that none runs alone at the end.
 	firstTierOrder = []string{
-		"internal/sys", "internal/machine", "runtime/protocol", "runtime/kv", "runtime/keyenc", "runtime/schema",
+		"internal/sys", "internal/follow/machine", "runtime/protocol", "runtime/kv", "internal/row/keyenc", "internal/row/schema",
 		"runtime/natskv", "internal/proof", "cmd/fold", "runtime",
 	}
 	secondTierOrder = []string{

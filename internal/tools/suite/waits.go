@@ -21,7 +21,7 @@ const Short = 30 * time.Second
 const Excuse = "Real time:"
 
 // sleeps are the functions that only let time pass.
-var sleeps = []name{{"time", "Sleep"}, {"internal/sys/backoff", "Sleep"}, {"internal/sys/elect", "Sleep"}}
+var sleeps = []name{{"time", "Sleep"}, {"internal/sys/backoff", "Sleep"}, {"internal/kv/elect", "Sleep"}}
 
 // timers are the functions that take a timeout, with its position among their arguments.
 var timers = map[name]int{

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/typedfold/fold/internal/eviction"
+	"github.com/typedfold/fold/internal/kv/eviction"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/sys/jitter"
 	"github.com/typedfold/fold/runtime/artifact/transport"

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/failure"
+	"github.com/typedfold/fold/internal/sys/failure"
 	"github.com/typedfold/fold/runtime/store"
 )
 

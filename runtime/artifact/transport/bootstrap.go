@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/typedfold/fold/internal/eviction"
+	"github.com/typedfold/fold/internal/kv/eviction"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"

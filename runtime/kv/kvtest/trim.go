@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/trim"
+	"github.com/typedfold/fold/internal/kv/trim"
 	"github.com/typedfold/fold/runtime/protocol"
 )
 

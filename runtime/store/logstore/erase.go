@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/typedfold/fold/internal/capability"
+	"github.com/typedfold/fold/internal/store/capability"
 	"github.com/typedfold/fold/internal/store/erase"
 )
 

@@ -10,7 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/typedfold/fold/internal/capability"
+	"github.com/typedfold/fold/internal/store/capability"
 	"github.com/typedfold/fold/internal/store/groups"
 	"github.com/typedfold/fold/internal/store/progress"
 	"github.com/typedfold/fold/internal/store/rowfile"

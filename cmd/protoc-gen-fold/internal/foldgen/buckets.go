@@ -9,7 +9,7 @@ import (
 	"github.com/dave/jennifer/jen"
 	"google.golang.org/protobuf/compiler/protogen"
 
-	"github.com/typedfold/fold/runtime/schema"
+	"github.com/typedfold/fold/internal/row/schema"
 )
 
 // bucketsFile is the name of the file with the schemas of a package's buckets. It is apart from the tables because a bucket's

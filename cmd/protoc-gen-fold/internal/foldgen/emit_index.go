@@ -9,8 +9,8 @@ import (
 	"google.golang.org/protobuf/compiler/protogen"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/typedfold/fold/runtime/keyenc"
-	"github.com/typedfold/fold/runtime/schema"
+	"github.com/typedfold/fold/internal/row/keyenc"
+	"github.com/typedfold/fold/internal/row/schema"
 )
 
 // indexEnums returns the enums that index methods take.

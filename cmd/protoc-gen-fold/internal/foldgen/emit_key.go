@@ -10,9 +10,9 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
+	"github.com/typedfold/fold/internal/row/keyenc"
 	"github.com/typedfold/fold/internal/row/rowcodec"
-	"github.com/typedfold/fold/runtime/keyenc"
-	"github.com/typedfold/fold/runtime/schema"
+	"github.com/typedfold/fold/internal/row/schema"
 )
 
 // desc returns the declaration of the table's Desc variable.

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
-	"github.com/typedfold/fold/runtime/schema"
+	"github.com/typedfold/fold/internal/row/schema"
 )
 
 // implicitJSONNames returns one warning if a table that shares plain JSON with other programs writes fields under names

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/compiler/protogen"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/typedfold/fold/runtime/schema"
+	"github.com/typedfold/fold/internal/row/schema"
 )
 
 // Where generated code finds the runtime, and the options their definition.

@@ -7,7 +7,7 @@ import (
 	"github.com/dave/jennifer/jen"
 	"google.golang.org/protobuf/compiler/protogen"
 
-	"github.com/typedfold/fold/runtime/schema"
+	"github.com/typedfold/fold/internal/row/schema"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 )

@@ -13,8 +13,8 @@ import (
 	"google.golang.org/protobuf/types/pluginpb"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
+	"github.com/typedfold/fold/internal/row/schema"
 	"github.com/typedfold/fold/internal/row/secret"
-	"github.com/typedfold/fold/runtime/schema"
 )
 
 // The proto file of protovalidate, and its Go package.

@@ -29,6 +29,8 @@ import (
 	"github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/streams/gen/views/v1/viewsv1fold"
 	"github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/types/gen/types/v1/typesv1fold"
 	"github.com/typedfold/fold/internal/cli/tables"
+	"github.com/typedfold/fold/internal/row/keyenc"
+	"github.com/typedfold/fold/internal/row/schema"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1/codecv1fold"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
@@ -43,9 +45,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/pairs/v1/pairsv1fold"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/spelled/v1/spelledv1fold"
 	runtime "github.com/typedfold/fold/runtime"
-	"github.com/typedfold/fold/runtime/keyenc"
 	"github.com/typedfold/fold/runtime/kv"
-	"github.com/typedfold/fold/runtime/schema"
 )
 
 // TestCommandWritesAsGeneratedCode gives random rows to the fold command's tables and to generated writers.

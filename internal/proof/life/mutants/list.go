@@ -14,7 +14,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "settled", Guarantee: "Fresh reads", Fault: "a skipped revision counts as settled",
-		File: "internal/fold/settle/settle.go", At: "func Revision(", Then: "w.Gap = false",
+		File: "internal/kv/settle/settle.go", At: "func Revision(", Then: "w.Gap = false",
 		Event: "overwrite a write on its way", Check: "WaitApplied for a write that the watch skips",
 	},
 	{
@@ -24,17 +24,17 @@ var All = []Mutant{
 	},
 	{
 		Name: "trim", Guarantee: "Fresh reads", Fault: "a fold ignores that markers were removed early",
-		File: "internal/fold/trim/record.go", At: "func (g Gap) Doubted(", Then: "return false",
+		File: "internal/kv/trim/record.go", At: "func (g Gap) Doubted(", Then: "return false",
 		Event: "remove markers early", Check: "Sync finds a delete whose marker a cleaner removed",
 	},
 	{
 		Name: "gaps", Guarantee: "Fresh reads", Fault: "a fold does not check the revisions that it has skipped",
-		File: "internal/fold/follower/trimmed.go", At: "f.late.on = ", Then: "f.late.on = false",
+		File: "internal/follow/follower/trimmed.go", At: "f.late.on = ", Then: "f.late.on = false",
 		Event: "remove markers early", Check: "Sync finds a delete whose marker a cleaner removed",
 	},
 	{
 		Name: "order", Guarantee: "Order", Fault: "some rows are stored with an old revision",
-		File: "internal/fold/follower/flush.go", At: "b.Ops = ops, ops",
+		File: "internal/follow/follower/flush.go", At: "b.Ops = ops, ops",
 		Then:  "if len(b.Updates) > 0 && flush.Cursor.Revision()%7 == 0 { b.Updates[0].Version = kv.Revision(1) }",
 		Event: "deploy", Check: "no cursor or revision goes back",
 	},
@@ -56,7 +56,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "delete", Guarantee: "Deletes", Fault: "the deletes of an audit are not stored",
-		File: "internal/fold/follower/flush.go", At: "b.Ops = ops, ops",
+		File: "internal/follow/follower/flush.go", At: "b.Ops = ops, ops",
 		Then:  "if len(f.flush.batches) > 0 && f.flush.batches[0].Injected() { b.Updates = nil }",
 		Event: "purge a marker", Check: "an audit finds a delete whose marker was purged",
 	},
@@ -123,7 +123,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "adopt", Guarantee: "Bucket re-created or restored", Fault: "a fold follows a new bucket without a permit",
-		File: "internal/fold/follower/newlog.go", At: "func (f *Follower) allTransient(", Then: "return true",
+		File: "internal/follow/follower/newlog.go", At: "func (f *Follower) allTransient(", Then: "return true",
 		Event: "re-create a bucket", Check: "a fold keeps its rows until it may adopt the bucket",
 	},
 	{
@@ -138,7 +138,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "ready", Guarantee: "Ready", Fault: "a restarted node is ready at once",
-		File: "internal/fold/start/start.go", At: "s.last = e", Then: "if s.pending() { s.Stage = Stale }",
+		File: "internal/follow/start/start.go", At: "s.last = e", Then: "if s.pending() { s.Stage = Stale }",
 		Event: "restart a node", Check: "with NATS, only once caught up",
 	},
 	{
@@ -173,12 +173,12 @@ var All = []Mutant{
 	},
 	{
 		Name: "term", Guarantee: "Lead and Elect", Fault: "a term ends before its work has returned",
-		File: "internal/sys/elect/term.go", At: "func (c *candidate) begin(", Then: "c.Lingers = false",
+		File: "internal/kv/elect/term.go", At: "func (c *candidate) begin(", Then: "c.Lingers = false",
 		Event: "stop a slow leader", Check: "a term lasts until its work has returned",
 	},
 	{
 		Name: "lease", Guarantee: "Lead and Elect", Fault: "a candidate takes over after half of the TTL",
-		File: "internal/sys/elect/elect.go", At: "vacant, held := ", Then: "vacant = vacant || c.Lease && time.Duration(c.silence.For) > ttl/2",
+		File: "internal/kv/elect/elect.go", At: "vacant, held := ", Then: "vacant = vacant || c.Lease && time.Duration(c.silence.For) > ttl/2",
 		Event: "silence a leader", Check: "a silent leader's context ends before another wins",
 	},
 	{

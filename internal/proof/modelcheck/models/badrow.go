@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/typedfold/fold/internal/fold/badrow"
-	"github.com/typedfold/fold/internal/machine"
+	"github.com/typedfold/fold/internal/follow/badrow"
+	"github.com/typedfold/fold/internal/follow/machine"
 	"github.com/typedfold/fold/internal/proof/modelcheck"
 	"github.com/typedfold/fold/runtime/kv"
 )

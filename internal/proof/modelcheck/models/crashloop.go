@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/typedfold/fold/internal/fold/badrow"
+	"github.com/typedfold/fold/internal/follow/badrow"
 	"github.com/typedfold/fold/internal/proof/modelcheck"
 )
 

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/typedfold/fold/internal/machine"
+	"github.com/typedfold/fold/internal/follow/machine"
 	"github.com/typedfold/fold/internal/proof/modelcheck"
 	"github.com/typedfold/fold/runtime/kv"
 )

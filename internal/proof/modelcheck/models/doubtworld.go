@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"math/bits"
 
-	"github.com/typedfold/fold/internal/machine"
+	"github.com/typedfold/fold/internal/follow/machine"
 	"github.com/typedfold/fold/runtime/kv"
 )
 

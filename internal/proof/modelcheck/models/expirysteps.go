@@ -4,13 +4,13 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/typedfold/fold/internal/fold/follower"
+	"github.com/typedfold/fold/internal/follow/follower"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/repair"
 )
 
-// These steps follow internal/fold/follower and runtime/repair.
+// These steps follow internal/follow/follower and runtime/repair.
 
 type exPhase uint8
 

@@ -3,7 +3,7 @@ package models
 import (
 	"time"
 
-	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/kv/bucket"
 	"github.com/typedfold/fold/internal/proof/modelcheck"
 )
 

@@ -1,7 +1,7 @@
 package models
 
 import (
-	"github.com/typedfold/fold/internal/eviction"
+	"github.com/typedfold/fold/internal/kv/eviction"
 	"github.com/typedfold/fold/runtime/protocol"
 )
 

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/typedfold/fold/internal/machine"
+	"github.com/typedfold/fold/internal/follow/machine"
 	"github.com/typedfold/fold/runtime/kv"
 )
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/typedfold/fold/internal/machine"
+	"github.com/typedfold/fold/internal/follow/machine"
 	"github.com/typedfold/fold/runtime/kv"
 )
 

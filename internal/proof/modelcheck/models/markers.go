@@ -1,7 +1,7 @@
 package models
 
 import (
-	"github.com/typedfold/fold/internal/machine"
+	"github.com/typedfold/fold/internal/follow/machine"
 	"github.com/typedfold/fold/internal/proof/modelcheck"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/typedfold/fold/internal/kv/elect"
 	"github.com/typedfold/fold/internal/proof/modelcheck"
-	"github.com/typedfold/fold/internal/sys/elect"
 	"github.com/typedfold/fold/runtime/protocol"
 )
 

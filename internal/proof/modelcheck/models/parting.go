@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"iter"
 
-	"github.com/typedfold/fold/internal/fold/parting"
+	"github.com/typedfold/fold/internal/kv/parting"
 	"github.com/typedfold/fold/internal/proof/modelcheck"
 	"github.com/typedfold/fold/runtime/kv"
 )

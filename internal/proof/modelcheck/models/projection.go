@@ -4,8 +4,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/typedfold/fold/internal/machine"
-	"github.com/typedfold/fold/internal/projection"
+	"github.com/typedfold/fold/internal/fold/projection"
+	"github.com/typedfold/fold/internal/follow/machine"
 	"github.com/typedfold/fold/internal/proof/modelcheck"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"

@@ -3,7 +3,7 @@ package models
 import (
 	"strings"
 
-	"github.com/typedfold/fold/internal/projection"
+	"github.com/typedfold/fold/internal/fold/projection"
 	"github.com/typedfold/fold/internal/proof/modelcheck"
 )
 

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/typedfold/fold/internal/bucket"
+	"github.com/typedfold/fold/internal/kv/bucket"
 	"github.com/typedfold/fold/internal/proof/modelcheck"
 )
 

@@ -4,8 +4,8 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/typedfold/fold/internal/fold/settle"
-	"github.com/typedfold/fold/internal/fold/start"
+	"github.com/typedfold/fold/internal/follow/start"
+	"github.com/typedfold/fold/internal/kv/settle"
 	"github.com/typedfold/fold/internal/proof/modelcheck"
 	"github.com/typedfold/fold/runtime/kv"
 )

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/settle"
+	"github.com/typedfold/fold/internal/kv/settle"
 	"github.com/typedfold/fold/internal/proof/modelcheck"
 )
 

@@ -16,7 +16,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/nats/jsapi"
-	"github.com/typedfold/fold/internal/natsperm"
+	"github.com/typedfold/fold/internal/nats/natsperm"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 )
 

@@ -1,0 +1,88 @@
+package elect
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/typedfold/fold/internal/sys/pace"
+)
+
+// fakeTarget is an election with one candidate.
+type fakeTarget struct {
+	seen     Seen
+	claimErr error
+	readTime time.Duration
+}
+
+func (f *fakeTarget) Read(context.Context) (Seen, error) {
+	<-time.After(f.readTime)
+	return f.seen, nil
+}
+
+func (f *fakeTarget) Retries(error) bool { return true }
+
+func (f *fakeTarget) Claim(_ context.Context, token string, after uint64) error {
+	if f.claimErr == nil {
+		f.seen = Seen{Token: token, Fence: after + 1}
+	}
+	return f.claimErr
+}
+
+func (f *fakeTarget) Beat(ctx context.Context, _ string, resign bool) error {
+	if pace.Urgency(ctx) == 0 {
+		return errors.New("only the second connection works")
+	}
+	f.seen.Resigned = resign
+	return nil
+}
+
+func TestResignationMayUseTheSecondConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		target := new(fakeTarget)
+		term, err := Campaign(t.Context(), target, time.Second)
+		if err != nil {
+			t.Fatal(err)
+		}
+		term.Resign()
+		if !target.seen.Resigned {
+			t.Error("the resignation was not stored")
+		}
+	})
+}
+
+func TestFailedClaimsAreForgotten(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		full := errors.New("the bucket is full")
+		c := &candidate{target: &fakeTarget{claimErr: full}, ttl: time.Second, sent: map[string]time.Time{}}
+		for range 1000 {
+			if _, err := c.step(t.Context()); !errors.Is(err, full) {
+				t.Fatalf("got %v, want %v", err, full)
+			}
+			c.pause(t.Context())
+		}
+		if len(c.sent) > 50 {
+			t.Errorf("the candidate keeps %d tokens", len(c.sent))
+		}
+	})
+}
+
+// A slow read looks like an outage, which may have stopped the leader's heartbeats too.
+func TestTakeoverNeedsReadsWithinASixthOfTheTTL(t *testing.T) {
+	const ttl = time.Second
+	for readTime, want := range map[time.Duration]error{ttl / 6: nil, ttl / 4: context.DeadlineExceeded} {
+		synctest.Test(t, func(t *testing.T) {
+			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+			defer cancel()
+			term, err := Campaign(ctx, &fakeTarget{seen: Seen{Token: Tokens.New(ttl), Fence: 1}, readTime: readTime}, ttl)
+			if err == nil {
+				term.Resign()
+			}
+			if !errors.Is(err, want) {
+				t.Errorf("a campaign against a dead leader, with reads of %v: got %v, want %v", readTime, err, want)
+			}
+		})
+	}
+}

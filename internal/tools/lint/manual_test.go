@@ -38,7 +38,7 @@ func TestGuidesTeachOneWay(t *testing.T) {
 	}
 }
 
-// TestArchitectureMapsThePackages checks that the page names only paths that exist, and leaves out no group of
+// TestArchitectureMapsThePackages checks that the page names only paths that exist, and leaves out no folder of
 // packages. It sends its reader to the packages' comments, so each package must have one.
 func TestArchitectureMapsThePackages(t *testing.T) {
 	const file = "docs/internals/architecture.md"
@@ -48,7 +48,6 @@ func TestArchitectureMapsThePackages(t *testing.T) {
 			t.Errorf("%s: there is no %s", file, m[1])
 		}
 	}
-	groupOf := regexp.MustCompile(`^((cmd|internal|runtime)/)?[^/]+`)
 	for at, p := range packages(t) {
 		supporting := under(at, "examples", "gen", "internal/proof", "internal/testkit", "internal/tools")
 		if supporting || strings.Contains(at, "/internal/") || len(p.GoFiles) == 0 {
@@ -57,8 +56,8 @@ func TestArchitectureMapsThePackages(t *testing.T) {
 		if p.Doc == "" {
 			t.Errorf("%s has no package comment", at)
 		}
-		if group := groupOf.FindString(at); at != "." && !strings.Contains(page, "`"+group) {
-			t.Errorf("%s does not name %s", file, group)
+		if folder, _ := placeOf(at); folder == "" || !strings.Contains(page, " "+folder) {
+			t.Errorf("the tree in %s has no folder for %s", file, at)
 		}
 	}
 }

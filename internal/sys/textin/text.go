@@ -9,6 +9,8 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
+	"unicode/utf8"
 
 	"golang.org/x/text/encoding"
 	"golang.org/x/text/encoding/unicode"
@@ -53,8 +55,11 @@ func Decode(b []byte) ([]byte, error) {
 // decoder adds the errors that x/text lacks: it passes NUL, and writes U+FFFD for damaged UTF-16.
 type decoder struct {
 	transform.Transformer
-	hasBegun, isUTF16 bool
-	lfs, crs          int
+	hasBegun bool
+	// replacement is U+FFFD in the source if that is UTF-16, and unmatched counts those that have yet to be written.
+	replacement []byte
+	unmatched   int
+	lfs, crs    int
 }
 
 func newDecoder() *decoder {
@@ -64,15 +69,19 @@ func newDecoder() *decoder {
 
 func (d *decoder) Transform(dst, src []byte, atEOF bool) (written, read int, err error) {
 	written, read, err = d.Transformer.Transform(dst, src, atEOF)
-	if !d.hasBegun {
-		d.hasBegun, d.isUTF16 = read > 0, IsUTF16(src)
+	if !d.hasBegun && IsUTF16(src) {
+		d.replacement = []byte{0xff, 0xfd}
+		if isLittleEndian := src[0] == 0xff; isLittleEndian {
+			slices.Reverse(d.replacement)
+		}
 	}
+	d.hasBegun = d.hasBegun || read > 0
 	text, reason := dst[:written], ""
 	if errors.Is(err, encoding.ErrInvalidUTF8) {
 		reason = notUTF8
 	}
-	if before, _, found := bytes.Cut(text, []byte("\ufffd")); found && d.isUTF16 {
-		text, reason = before, notUTF16
+	if at := d.findDamage(src[:read], text); at >= 0 {
+		text, reason = text[:at], notUTF16
 	}
 	if before, _, found := bytes.Cut(text, []byte{0}); found {
 		text, reason = before, hasNUL
@@ -82,6 +91,27 @@ func (d *decoder) Transform(dst, src []byte, atEOF bool) (written, read int, err
 		err = &EncodingError{Line: 1 + cmp.Or(d.lfs, d.crs), Reason: reason}
 	}
 	return len(text), read, err
+}
+
+// findDamage returns the position in text of the first U+FFFD that the UTF-16 did not have, or -1.
+func (d *decoder) findDamage(source, text []byte) int {
+	if d.replacement == nil {
+		return -1
+	}
+	for unit := range slices.Chunk(source, 2) {
+		if bytes.Equal(unit, d.replacement) {
+			d.unmatched++
+		}
+	}
+	for at, c := range string(text) {
+		if c != utf8.RuneError {
+			continue
+		}
+		if d.unmatched--; d.unmatched < 0 {
+			return at
+		}
+	}
+	return -1
 }
 
 // WithLF returns r with LF for each line end: CRLF, also with repeated CRs, or a CR alone, which

@@ -26,6 +26,8 @@ func TestDecode(t *testing.T) {
 	for in, want := range map[string]string{
 		"": "", "a": "a", BOM: "", BOM + "é": "é", "\xff\xfe": "", "a\ufffd": "a\ufffd", BOM + long: long,
 
+		"\xff\xfe\xfd\xffa\x00":                                             "\ufffda",
+		"\xfe\xff" + strings.Repeat("\xff\xfd", 5000):                       strings.Repeat("\ufffd", 5000),
 		"\xff\xfe\xe9\x00\x3d\xd8\x00\xde":                                  "é😀",
 		"\xfe\xff" + strings.Repeat("\x00\xe9\xd8\x3d\xde\x00\x00\n", 5000): long,
 

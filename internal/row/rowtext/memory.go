@@ -1,7 +1,9 @@
 package rowtext
 
 import (
+	"cmp"
 	"fmt"
+	"math"
 	"strings"
 
 	"go.yaml.in/yaml/v4"
@@ -70,7 +72,7 @@ func (r *Reader) checkPiece(text string, line int32, kept int) *flaw {
 
 func (r *Reader) checkMemory(need uint64, line int32, what, advice string) *flaw {
 	if need > smallNeed && r.memory == 0 {
-		r.memory = container.Memory()
+		r.memory = cmp.Or(container.Memory(), math.MaxUint64)
 	}
 	if r.memory == 0 || need <= r.memory {
 		return nil

@@ -183,7 +183,12 @@ func TestLiveEvictionTurnedOffNeverTrustsTheListing(t *testing.T) {
 			tb := o.Node(t, "node", rig.StartOptions{})
 			wantRefused(t, tb, "no restore source", runtime.ErrCursorExpired, o.was)
 			tb.Close(t)
-			l.CaughtUp(t, o.exporter)
+			// An artifact replaces kept rows only if its exporter has noticed the eviction.
+			testkit.Eventually(t, "the exporter notices the eviction", func() bool {
+				l.Put(t, "filler", "1")
+				l.CaughtUp(t, o.exporter)
+				return o.exporter.Fold.Cursor().SeenEvicting
+			})
 			l.Edit(t, retentions[retention].off)
 			wantNoTrust(t, l, o.was)
 

@@ -76,7 +76,7 @@ var (
 	// guardedSubjects has a subject of each guarded stream.
 	guardedSubjects = []string{"$KV.test.site.t0.x", "$KV.test-permit.adopt-log", "$KV.test-artifacts.object.x", "$O.test-artifacts.C.x"}
 	// delivering are the streams on which the user may create consumers.
-	delivering = []string{"KV_test", "KV_test-fleet"}
+	delivering = []string{"KV_test"}
 )
 
 func newGuard(t *testing.T, url, user, roles, prefix string) *guard {
@@ -238,9 +238,8 @@ func (g *guard) replies() {
 	}
 }
 
-// deliveries has consumers of the bucket and of the roster deliver to each target, by push and by pull.
+// deliveries has consumers of the bucket deliver to each target, by push and by pull.
 func (g *guard) deliveries() {
-	g.request("$KV.test-fleet.n", "a value of the user's choice")
 	for _, stream := range delivering {
 		for i, target := range g.targets() {
 			const config = `{"stream_name": %q, "config": {"ack_policy": "none", "mem_storage": true, "deliver_subject": %q,

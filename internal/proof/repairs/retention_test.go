@@ -2,6 +2,7 @@ package repairs
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -142,12 +143,14 @@ func TestLiveStaleArtifactRefused(t *testing.T) {
 func TestLiveEvictionTurnedOffNeverTrustsTheListing(t *testing.T) {
 	t.Parallel()
 	// wantNoTrust moves the head past the node's cursor on a bucket that no longer evicts, and starts the node.
-	wantNoTrust := func(t *testing.T, l *rig.Live, was runtime.Digest) {
+	// The running nodes get each write, since they would take a gap for an eviction too.
+	wantNoTrust := func(t *testing.T, l *rig.Live, was runtime.Digest, running ...*rig.Tables) {
 		t.Helper()
-		for range 2 {
-			l.Put(t, "hot", "1")
-			l.Put(t, "filler", "2")
-			l.Put(t, "kept", "2")
+		for _, domain := range slices.Repeat([]string{"hot", "filler", "kept"}, 2) {
+			l.Put(t, domain, "2")
+			for _, tb := range running {
+				l.CaughtUp(t, tb)
+			}
 		}
 		if info := l.Info(t); info.Retention.EvictsCurrentValues {
 			t.Fatalf("log %+v", info)
@@ -183,14 +186,13 @@ func TestLiveEvictionTurnedOffNeverTrustsTheListing(t *testing.T) {
 			tb := o.Node(t, "node", rig.StartOptions{})
 			wantRefused(t, tb, "no restore source", runtime.ErrCursorExpired, o.was)
 			tb.Close(t)
-			// An artifact replaces kept rows only if its exporter has noticed the eviction.
-			testkit.Eventually(t, "the exporter notices the eviction", func() bool {
-				l.Put(t, "filler", "1")
-				l.CaughtUp(t, o.exporter)
-				return o.exporter.Fold.Cursor().SeenEvicting
-			})
+			// The exporter must notice the limit, or its next audit takes the evicted rows for purged.
+			l.CaughtUp(t, o.exporter)
+			o.exporter.Close(t)
+			o.exporter = l.Node(t, "exporter", rig.StartOptions{})
+			o.exporter.Hydrated(t)
 			l.Edit(t, retentions[retention].off)
-			wantNoTrust(t, l, o.was)
+			wantNoTrust(t, l, o.was, o.exporter)
 
 			l.CaughtUp(t, o.exporter)
 			l.Export(t, o.exporter, "good")

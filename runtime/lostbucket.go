@@ -45,7 +45,8 @@ func (w *writer) mayHaveExpired(key string, own store.Record) bool {
 // A mirror may have a row that its origin has purged, so none of its rows counts.
 func (w *writer) lastingRow(ctx context.Context, key string) store.Record {
 	own := w.ownRow(key)
-	if own.Version.IsUnknown() || !w.refusesWhenLost(ctx) || w.fold().follower.IsMirror() || w.mayHaveExpired(key, own) {
+	isGuarded := !own.Version.IsUnknown() && w.refusesWhenLost(ctx) && !w.fold().follower.IsMirror()
+	if !isGuarded || w.mayHaveExpired(key, own) {
 		return store.Record{}
 	}
 	return own

@@ -33,8 +33,8 @@ var harnesses = []string{
 var (
 	// Packages that compile quickly give early results. The longest follow, so that none runs alone at the end.
 	firstTierOrder = []string{
-		"internal/sys", "internal/follow/machine", "runtime/protocol", "runtime/kv", "internal/row/keyenc", "internal/row/schema",
-		"runtime/natskv", "internal/proof", "cmd/fold", "runtime",
+		"internal/sys", "internal/follow/machine", "runtime/protocol", "runtime/kv", "internal/row/keyenc",
+		"internal/row/schema", "runtime/natskv", "internal/proof", "cmd/fold", "runtime",
 	}
 	secondTierOrder = []string{
 		"internal/proof/life", "internal/proof/modelcheck/models", "internal/proof/owners", "internal/proof/dst",

@@ -25,7 +25,7 @@ func (src *Source) List(ctx context.Context, scope kv.Scope, kind Kind, visit fu
 	return src.ListFrom(ctx, kv.OpenRequest{Scope: scope}, "", kind, visit)
 }
 
-// ListFrom is List for a request, which may have a cursor. A filter that is not empty replaces those of the request's
+// ListFrom lists for a request, which may have a cursor. A filter that is not empty replaces those of the request's
 // scope. It must be at least as narrow.
 //
 // It starts again if it loses its consumer before it has visited anything.

@@ -23,7 +23,7 @@ func (g *Gate) Change(f func()) {
 	f()
 }
 
-// Replace is Change for an f that only gives one row a new value, under the keys that it has. Pass does not wait for
+// Replace calls an f that only gives one row a new value, under the keys that it has. Pass does not wait for
 // it, and Lookup waits only if it finds that value. So f must end with the Map that is read after Pass: a reader that
 // finds the new value there will find it everywhere.
 func (g *Gate) Replace(value any, f func()) {
@@ -94,7 +94,8 @@ func (g *Gate) Pass() {
 // without the rest.
 func (g *Gate) Read(f func()) { g.read(&g.changes, f) }
 
-// Lookup is Read for an f that returns the value of one row, or nil. It does not wait for a Replace of another row.
+// Lookup calls f as Read does, and returns its result: the value of one row, or nil. It does not wait for a Replace of
+// another row.
 func (g *Gate) Lookup(f func() any) (value any) {
 	g.read(&g.moves, func() { value = f() })
 

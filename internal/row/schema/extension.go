@@ -92,7 +92,7 @@ func ownsNumber(d protoreflect.Descriptor, number protowire.Number) bool {
 		if xd := findExtension(f, ours.ContainingMessage().FullName(), number); xd != nil {
 			return xd.FullName() == ours.FullName()
 		}
-		unresolved = unresolved || f.IsPlaceholder() && !strings.HasSuffix(f.Path(), optionsFile)
+		unresolved = unresolved || (f.IsPlaceholder() && !strings.HasSuffix(f.Path(), optionsFile))
 	}
 	return number == OptionNumber || !unresolved
 }

@@ -132,7 +132,7 @@ func WriteFile(path string, data []byte) error {
 	return os.WriteFile(path, data, 0o600)
 }
 
-// ReplaceFile is an atomic WriteFile. It writes the file temp first, which must be in the same folder.
+// ReplaceFile writes a file atomically. It writes the file temp first, which must be in the same folder.
 func ReplaceFile(path, temp string, data []byte, sync disk.Sync) error {
 	if Inherits(temp) {
 		prepare(temp, false)

@@ -43,7 +43,7 @@ func IsUTF16(b []byte) bool {
 // with an *EncodingError at the first byte that is no text. The first read waits for three bytes.
 func NewReader(r io.Reader) io.Reader { return transform.NewReader(r, newDecoder()) }
 
-// Decode is NewReader for a whole text.
+// Decode converts a whole text as NewReader does.
 func Decode(b []byte) ([]byte, error) {
 	text, _, err := transform.Bytes(newDecoder(), b)
 	if err != nil {

@@ -91,7 +91,7 @@ func (l list) isBrokenBy(line string) bool {
 	if slices.Contains(l, "-"+pkg+name+"."+member) {
 		return false
 	}
-	return l.hasMembersOf(pkg+name) || m[3] != "" && l.hasMembersOf(pkg+m[3])
+	return l.hasMembersOf(pkg+name) || (m[3] != "" && l.hasMembersOf(pkg+m[3]))
 }
 
 func (l list) hasMembersOf(name string) bool {

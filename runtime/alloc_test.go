@@ -14,6 +14,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
+	"github.com/typedfold/fold/internal/testkit/kvscript"
 	"github.com/typedfold/fold/internal/testkit/rig"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
@@ -102,7 +103,7 @@ func (s *voidStore) Cursor() kv.Cursor { return kv.CursorAt(s.cursor.Load()) }
 // scriptedBucket is a bucket that is watched by a script.
 type scriptedBucket struct {
 	*kvtest.Log
-	script *kvtest.Script
+	script *kvscript.Script
 }
 
 func (b scriptedBucket) Info(ctx context.Context) (kv.LogInfo, error) { return b.script.Info(ctx) }
@@ -117,9 +118,9 @@ const (
 )
 
 // deliveries returns a script with one warm-up update and then, after a gate, many updates of valid routes.
-func deliveries(t *testing.T, gate chan struct{}) *kvtest.Script {
+func deliveries(t *testing.T, gate chan struct{}) *kvscript.Script {
 	t.Helper()
-	turns := []kvtest.Turn{{}}
+	turns := []kvscript.Turn{{}}
 	rev := uint64(0)
 	for i := range receiveTurns + 20 {
 		updates := make([]kv.Update, receiveSize)
@@ -132,13 +133,13 @@ func deliveries(t *testing.T, gate chan struct{}) *kvtest.Script {
 			rev++
 			updates[j] = put(rev, rig.RouteKey(m.Tenant, m.Domain).String(), string(b))
 		}
-		turn := kvtest.Deliver(updates...)
+		turn := kvscript.Deliver(updates...)
 		if i == 20 {
 			turn.Wait = gate
 		}
 		turns = append(turns, turn)
 	}
-	return kvtest.NewScript(kv.LogInfo{}, kvtest.Opening{Turns: turns[1:]})
+	return kvscript.NewScript(kv.LogInfo{}, kvscript.Opening{Turns: turns[1:]})
 }
 
 // mallocs counts all allocations of the process while f runs, divided by the updates that are delivered.

@@ -96,7 +96,7 @@
 //   - Registration: the Register functions, [HooksOf] and [CallHook]; [NewSchema], [Binder] and the Bind functions.
 //   - Key encoding: the Append, Read and Then functions, [KeyWriter], [WriteKey], [KeyReader], [ParsedKey], [EnumValue],
 //     [PrefixOf], [PrefixUnder] and [PrefixUnderPath].
-//   - Key fields: [KeyFields], [RequiredFields], [RequireKeyFields], [FieldsKey], [KeyFiller], [FillKey] and [SetKeyField].
+//   - Key fields: [KeyFields], [RequiredFields], [FieldsKey], [KeyFiller] and [FillKey].
 //   - Indexes: [IndexKey], [NewIndexKey], [IndexedTable], [GetIndex], [PeekUnique], [ListIndex], [CountIndex]
 //     and [PeekListIndex].
 package fold

@@ -229,9 +229,10 @@ func ParsedKey[K Key](r *KeyReader, k K, literals ...string) (K, error) {
 	return k, nil
 }
 
-// RequiredFields returns a KeyFields that starts with the error of RequireKeyFields. It is for generated code.
+// RequiredFields returns a KeyFields that has an error if one of the given key fields is not set. It is
+// for generated code.
 func RequiredFields(m proto.Message, paths ...string) KeyFields {
-	return KeyFields{err: RequireKeyFields(m, paths...)}
+	return KeyFields{err: requireKeyFields(m, paths...)}
 }
 
 // FieldsKey returns k, or f's error, a *Rejection. It is for generated code.
@@ -253,10 +254,10 @@ type KeyFiller struct {
 // FillKey returns a KeyFiller for m.
 func FillKey(m proto.Message) KeyFiller { return KeyFiller{m: m} }
 
-// Set sets the field at a path of field numbers; see SetKeyField.
+// Set sets the field at a path of field numbers, and creates the messages along the path.
 func (f KeyFiller) Set(value any, path ...int32) KeyFiller {
 	if f.err == nil {
-		f.err = SetKeyField(f.m, value, path...)
+		f.err = setKeyField(f.m, value, path...)
 	}
 	return f
 }

@@ -268,14 +268,14 @@ func (q *query) eachMatch(r *reader, f func() bool) error {
 	})
 }
 
-// MaxIndexProblems is the most differences that an IndexReport lists.
-const MaxIndexProblems = 20
+// maxIndexProblems is the most differences that an IndexReport lists.
+const maxIndexProblems = 20
 
 // IndexReport is the result of VerifyIndexes.
 type IndexReport struct {
 	// Indexes, Rows and Entries count what was checked.
 	Indexes, Rows, Entries uint64
-	// Problems holds the first MaxIndexProblems differences. Found counts all of them.
+	// Problems holds the first 20 differences. Found counts all of them.
 	Problems []*IndexError
 	Found    uint64
 }
@@ -351,7 +351,7 @@ func indexReport(g store.Getter, check func(*index.Verifier) error) (r *IndexRep
 	r = &IndexReport{}
 	v := index.Verifier{Store: g, OnProblem: func(table, name, key string, p index.Problem) {
 		r.Found++
-		if len(r.Problems) < MaxIndexProblems {
+		if len(r.Problems) < maxIndexProblems {
 			r.Problems = append(r.Problems, &IndexError{Table: table, Index: name, Key: key, Problem: IndexProblem(p)})
 		}
 	}}

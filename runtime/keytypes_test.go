@@ -65,7 +65,7 @@ func TestTimesRoundTrip(t *testing.T) {
 		}
 		wantTime := &timestamppb.Timestamp{Seconds: seconds, Nanos: max(nanos, -nanos)}
 		m := &judgev1.FilledKeys{Inner: &judgev1.FilledKeys_Inner{Note: "kept", Took: durationpb.New(5)}}
-		if err := errors.Join(SetKeyField(m, f.Time("at", wantTime), 3), SetKeyField(m, f.Span("took", wantSpan), 4, 1), f.Err()); err != nil {
+		if err := errors.Join(setKeyField(m, f.Time("at", wantTime), 3), setKeyField(m, f.Span("took", wantSpan), 4, 1), f.Err()); err != nil {
 			t.Fatal(err)
 		}
 		if !proto.Equal(m.GetInner().GetTook(), wantSpan) || !proto.Equal(m.GetAt(), wantTime) || m.GetInner().GetNote() != "kept" {
@@ -77,20 +77,20 @@ func TestTimesRoundTrip(t *testing.T) {
 func TestSetKeyFieldOfTypes(t *testing.T) {
 	id := [16]byte{0xAB, 15: 1}
 	m := new(judgev1.FilledKeys)
-	if err := errors.Join(SetKeyField(m, id, 1), SetKeyField(m, id, 2), SetKeyField(m, judgev1.Answer_ANSWER_NO, 5)); err != nil {
+	if err := errors.Join(setKeyField(m, id, 1), setKeyField(m, id, 2), setKeyField(m, judgev1.Answer_ANSWER_NO, 5)); err != nil {
 		t.Fatal(err)
 	}
 	if m.GetUuidText() != "ab000000-0000-0000-0000-000000000001" || string(m.GetUuidBytes()) != string(id[:]) || m.GetMode() != judgev1.Answer_ANSWER_NO {
 		t.Errorf("set %v", m)
 	}
 	for _, err := range []error{
-		SetKeyField(m, id, 6),        // an integer
-		SetKeyField(m, id, 3),        // a Timestamp
-		SetKeyField(m, Time{}, 1),    // a string
-		SetKeyField(m, Time{}, 4),    // another message
-		SetKeyField(m, Span{}, 3),    // a Timestamp
-		SetKeyField(m, Time{}, 4, 1), // a Duration
-		SetKeyField(m, "s", 3),
+		setKeyField(m, id, 6),        // an integer
+		setKeyField(m, id, 3),        // a Timestamp
+		setKeyField(m, Time{}, 1),    // a string
+		setKeyField(m, Time{}, 4),    // another message
+		setKeyField(m, Span{}, 3),    // a Timestamp
+		setKeyField(m, Time{}, 4, 1), // a Duration
+		setKeyField(m, "s", 3),
 	} {
 		if err == nil {
 			t.Errorf("no error, and the message is %v", m)
@@ -128,11 +128,11 @@ func TestKeyFields(t *testing.T) {
 
 func TestRequireKeyFields(t *testing.T) {
 	m := &descriptorpb.FieldDescriptorProto{Name: proto.String(""), Options: &descriptorpb.FieldOptions{Packed: proto.Bool(false)}}
-	if err := RequireKeyFields(m, "name", "options.packed"); err != nil {
+	if err := requireKeyFields(m, "name", "options.packed"); err != nil {
 		t.Error(err)
 	}
 	for _, path := range []string{"number", "options.lazy", "options.features.field_presence", "nothing", "name.x", ""} {
-		err := RequireKeyFields(m, "name", path)
+		err := requireKeyFields(m, "name", path)
 		var rej *Rejection
 		if !errors.As(err, &rej) || rej.Code != KeyFieldUnset || rej.Field != path {
 			t.Errorf("%q: %v", path, err)
@@ -143,11 +143,11 @@ func TestRequireKeyFields(t *testing.T) {
 func TestSetKeyField(t *testing.T) {
 	m := new(descriptorpb.FieldDescriptorProto)
 	for _, err := range []error{
-		SetKeyField(m, "n", 1),
-		SetKeyField(m, int32(3), 3),
-		SetKeyField(m, descriptorpb.FieldDescriptorProto_TYPE_BOOL, 5),
-		SetKeyField(m, true, 8, 3),
-		SetKeyField(m, descriptorpb.FeatureSet_IMPLICIT, 8, 21, 1),
+		setKeyField(m, "n", 1),
+		setKeyField(m, int32(3), 3),
+		setKeyField(m, descriptorpb.FieldDescriptorProto_TYPE_BOOL, 5),
+		setKeyField(m, true, 8, 3),
+		setKeyField(m, descriptorpb.FeatureSet_IMPLICIT, 8, 21, 1),
 	} {
 		if err != nil {
 			t.Error(err)
@@ -164,7 +164,7 @@ func TestSetKeyField(t *testing.T) {
 		t.Errorf("set %v, want %v", m, want)
 	}
 	u := new(descriptorpb.UninterpretedOption)
-	if err := errors.Join(SetKeyField(u, uint64(4), 4), SetKeyField(u, int64(-5), 5), SetKeyField(u, "\xFF", 7)); err != nil {
+	if err := errors.Join(setKeyField(u, uint64(4), 4), setKeyField(u, int64(-5), 5), setKeyField(u, "\xFF", 7)); err != nil {
 		t.Error(err)
 	}
 	if u.GetPositiveIntValue() != 4 || u.GetNegativeIntValue() != -5 || string(u.GetStringValue()) != "\xFF" {
@@ -175,15 +175,15 @@ func TestSetKeyField(t *testing.T) {
 func TestSetKeyFieldRefuses(t *testing.T) {
 	m := new(descriptorpb.FieldDescriptorProto)
 	for _, err := range []error{
-		SetKeyField(m, "n", 99),   // no such field
-		SetKeyField(m, "n", 8),    // a message
-		SetKeyField(m, "n", 1, 1), // through a string
-		SetKeyField(m, "n", 3),    // of another type
-		SetKeyField(m, 3, 3),
-		SetKeyField(m, uint32(3), 3),
-		SetKeyField(m, true, 1),
-		SetKeyField(m, true, 8, 999), // repeated
-		SetKeyField(m, nil, 1),
+		setKeyField(m, "n", 99),   // no such field
+		setKeyField(m, "n", 8),    // a message
+		setKeyField(m, "n", 1, 1), // through a string
+		setKeyField(m, "n", 3),    // of another type
+		setKeyField(m, 3, 3),
+		setKeyField(m, uint32(3), 3),
+		setKeyField(m, true, 1),
+		setKeyField(m, true, 8, 999), // repeated
+		setKeyField(m, nil, 1),
 	} {
 		if err == nil {
 			t.Errorf("no error, and the message is %v", m)

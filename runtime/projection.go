@@ -26,8 +26,8 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// DefaultApplyCacheBytes is the default of ProjectionOptions.CacheBytes.
-const DefaultApplyCacheBytes = 32 << 20
+// defaultApplyCacheBytes is the default of ProjectionOptions.CacheBytes.
+const defaultApplyCacheBytes = 32 << 20
 
 // ProjectionOptions configure a projection. The zero value is valid.
 type ProjectionOptions struct {
@@ -109,7 +109,7 @@ type ProjectionBuilder struct {
 // NewProjectionBuilder returns a builder, whose errors Project reports. It is for generated code.
 func NewProjectionBuilder(log StreamLog, s Store, o ProjectionOptions) *ProjectionBuilder {
 	o.MassDeleteAt = cmp.Or(o.MassDeleteAt, 1<<63) // its deletes lose nothing: the stream has the records
-	o.CacheBytes = cmp.Or(o.CacheBytes, capability.Of(s).Budget.ApplyCache(DefaultApplyCacheBytes))
+	o.CacheBytes = cmp.Or(o.CacheBytes, capability.Of(s).Budget.ApplyCache(defaultApplyCacheBytes))
 	b := &ProjectionBuilder{log: log, o: o, lock: make(applyLock, 1)}
 	b.codec, b.err = log.Codec()
 	if b.err = cmp.Or(b.err, o.Validate()); b.err == nil {
@@ -280,7 +280,7 @@ func (b *ProjectionBuilder) rebuilder(f *Fold) *projection.Rebuilder {
 			return err
 		},
 	}
-	r.Options.Chunk = cmp.Or(r.Options.Chunk, b.o.Batch.Max, DefaultBatchMax)
+	r.Options.Chunk = cmp.Or(r.Options.Chunk, b.o.Batch.Max, defaultBatchMax)
 	if fn := b.o.Events.Rebuild; fn != nil {
 		r.OnProgress = func(done, total uint64) { fn(RebuildProgress{Done: done, Total: total}) }
 	}
@@ -409,8 +409,8 @@ func (b *ProjectionBuilder) noteRefolds(ctx context.Context, in *Builder, former
 	return b.release.NoteRefolds(ctx, in.store, refolds, former)
 }
 
-// MaxReplayKeys is the most keys that a ReplayReport lists.
-const MaxReplayKeys = 20
+// maxReplayKeys is the most keys that a ReplayReport lists.
+const maxReplayKeys = 20
 
 // ReplayReport is the result of Fold.Replay.
 type ReplayReport struct {
@@ -422,7 +422,7 @@ type ReplayReport struct {
 	// Stored and Replayed are the digests of the two sets of rows.
 	Stored   string `json:"stored"`
 	Replayed string `json:"replayed"`
-	// Differences counts the rows that differ, and Keys holds the first MaxReplayKeys of them.
+	// Differences counts the rows that differ, and Keys holds the first 20 of them.
 	Differences uint64   `json:"differences"`
 	Keys        []string `json:"keys,omitempty"`
 }
@@ -447,7 +447,7 @@ func (f *Fold) Replay(ctx context.Context) (*ReplayReport, error) {
 	r := &ReplayReport{Stream: f.bucket, Version: f.rebuilder.Version, Cursor: snap.Cursor().Revision()}
 	differs := func(key string) {
 		r.Differences++
-		if len(r.Keys) < MaxReplayKeys {
+		if len(r.Keys) < maxReplayKeys {
 			r.Keys = append(r.Keys, key)
 		}
 	}

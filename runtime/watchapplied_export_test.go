@@ -14,6 +14,7 @@ import (
 
 	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
+	"github.com/typedfold/fold/internal/testkit/kvscript"
 	"github.com/typedfold/fold/internal/testkit/rig"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
@@ -125,17 +126,17 @@ func TestWatchAppliedRecordsItsScope(t *testing.T) {
 }
 
 func TestOldRevisionsAreNotApplied(t *testing.T) {
-	deliver := func(revs ...uint64) []kvtest.Turn {
+	deliver := func(revs ...uint64) []kvscript.Turn {
 		var updates []kv.Update
 		for _, rev := range revs {
 			updates = append(updates, kv.Update{Key: "k", Op: kv.OpPut, Version: kv.Revision(rev)})
 		}
-		return []kvtest.Turn{kvtest.Deliver(updates...)}
+		return []kvscript.Turn{kvscript.Deliver(updates...)}
 	}
 	info := kv.LogInfo{Bucket: "test", First: 1, Last: 5}
-	script := kvtest.NewScript(info,
-		kvtest.Opening{Info: info, Turns: deliver(3, 5), End: kv.ErrWatchLost},
-		kvtest.Opening{Info: info, Turns: slices.Concat(deliver(3, 4), deliver(5, 7, 6, 8))})
+	script := kvscript.NewScript(info,
+		kvscript.Opening{Info: info, Turns: deliver(3, 5), End: kv.ErrWatchLost},
+		kvscript.Opening{Info: info, Turns: slices.Concat(deliver(3, 4), deliver(5, 7, 6, 8))})
 	ctx, cancel := context.WithCancel(testkit.Context(t))
 	defer cancel()
 	var got []uint64

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/internal/testkit/kvscript"
 	"github.com/typedfold/fold/internal/testkit/rig"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
@@ -83,9 +84,9 @@ func TestAppliedFlushesBeforeItEnds(t *testing.T) {
 		want := map[string]error{"expired": runtime.ErrCursorExpired, "replaced": runtime.ErrLogReplaced, "rewound": runtime.ErrLogRewound}[name]
 		t.Run(name, func(t *testing.T) {
 			withAndWithoutStore(t, func(t *testing.T, c runtime.WatchConfig) {
-				s := kvtest.NewScript(kv.LogInfo{}, kvtest.Opening{
+				s := kvscript.NewScript(kv.LogInfo{}, kvscript.Opening{
 					Info: kv.LogInfo{Last: 2}, End: end,
-					Turns: []kvtest.Turn{kvtest.Deliver(put(1, "a", "1"), put(2, "b", "!"))},
+					Turns: []kvscript.Turn{kvscript.Deliver(put(1, "a", "1"), put(2, "b", "!"))},
 				})
 				c.Watcher, c.Batch = s, runtime.BatchOptions{Window: time.Hour}
 				a := apply(c, nil)
@@ -198,7 +199,7 @@ func TestAppliedUnknownVersionNeitherMovesNorClobbers(t *testing.T) {
 	withAndWithoutStore(t, func(t *testing.T, c runtime.WatchConfig) {
 		unknown := put(0, "u", "x")
 		unknown.Version = kv.Version{}
-		c.Watcher = kvtest.NewScript(kv.LogInfo{}, kvtest.Opening{Info: kv.LogInfo{Last: 3}, Turns: []kvtest.Turn{
+		c.Watcher = kvscript.NewScript(kv.LogInfo{}, kvscript.Opening{Info: kv.LogInfo{Last: 3}, Turns: []kvscript.Turn{
 			{Delivery: kv.Delivery{Updates: []kv.Update{put(3, "a", "1"), unknown}}},
 			{Delivery: kv.Delivery{Updates: []kv.Update{unknown}}},
 		}})
@@ -213,10 +214,10 @@ func TestAppliedUnknownVersionNeitherMovesNorClobbers(t *testing.T) {
 
 func TestAppliedResumesALostWatch(t *testing.T) {
 	withAndWithoutStore(t, func(t *testing.T, c runtime.WatchConfig) {
-		s := kvtest.NewScript(kv.LogInfo{},
-			kvtest.Opening{Err: errors.New("no responders")},
-			kvtest.Opening{Info: kv.LogInfo{Last: 2}, End: kv.ErrWatchLost, Turns: []kvtest.Turn{kvtest.Deliver(put(1, "a", "1"), put(2, "b", "2"))}},
-			kvtest.Opening{Info: kv.LogInfo{Last: 3}, Turns: []kvtest.Turn{kvtest.Deliver(put(2, "b", "2"), put(3, "c", "3"))}},
+		s := kvscript.NewScript(kv.LogInfo{},
+			kvscript.Opening{Err: errors.New("no responders")},
+			kvscript.Opening{Info: kv.LogInfo{Last: 2}, End: kv.ErrWatchLost, Turns: []kvscript.Turn{kvscript.Deliver(put(1, "a", "1"), put(2, "b", "2"))}},
+			kvscript.Opening{Info: kv.LogInfo{Last: 3}, Turns: []kvscript.Turn{kvscript.Deliver(put(2, "b", "2"), put(3, "c", "3"))}},
 		)
 		c.Watcher = s
 		a := apply(c, nil)

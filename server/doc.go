@@ -25,6 +25,6 @@
 // # Monitoring
 //
 // [Server.Ready], GET /readyz and the gRPC health service report whether the node can serve calls. [Events] and
-// [Server.Stats] report its activity, and package novametrics exports both to Prometheus. Each response has a
+// [Server.Stats] report its activity, from which `nova serve` makes its metrics. Each response has a
 // [RequestIDHeader]. GET /ui/ is a status page with the streams and sessions that the caller may read.
 package server

@@ -12,7 +12,7 @@ import (
 )
 
 // Events are optional callbacks for a server's activity. They run concurrently on the request path and must not block.
-// Events about writes fire on the node that leads the stream. Package novametrics turns them into metrics.
+// Events about writes fire on the node that leads the stream.
 type Events struct {
 	// Call is called when a call ends, including a session or a read.
 	Call func(Call)

@@ -13,9 +13,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/cli/novametrics"
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/server"
-	"github.com/typedfold/fold/server/novametrics"
 )
 
 // metricsPage serves GET /metrics on a separate listener.

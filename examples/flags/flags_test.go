@@ -8,12 +8,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/typedfold/fold"
 	flagsv1 "github.com/typedfold/fold/examples/flags/internal/gen/flags/v1"
 	"github.com/typedfold/fold/examples/flags/internal/gen/flags/v1/flagsv1fold"
 	"github.com/typedfold/fold/foldtest"
-	"github.com/typedfold/fold/runtime/kv"
-	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
 
 const (
@@ -45,14 +42,8 @@ func TestOnlyAMissingRowGivesTheDefault(t *testing.T) {
 }
 
 func TestANewPodWaitsWhileAFlagIsRejected(t *testing.T) {
-	bucket := kvtest.NewLog(kvtest.Options{Bucket: "flags"})
-	options := append(nodeOptions("test"), func(c *fold.Config) {
-		c.Buckets = func(string, fold.BucketConfig, bool) (kv.Bucket, error) { return bucket, nil }
-	})
-	db := foldtest.Open(t, flagsv1fold.Flags, options...)
-	if _, err := bucket.Put(t.Context(), "flag.checkout", []byte{0xff}, kv.PutOptions{}); err != nil {
-		t.Fatal(err)
-	}
+	db := foldtest.Open(t, flagsv1fold.Flags, nodeOptions("test")...)
+	foldtest.PutRaw(t, db, "flag.checkout", []byte{0xff})
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	for _, name := range []string{"search", "checkout"} {

@@ -25,9 +25,9 @@ const Schema = 3
 // Limits of a manifest. A 100 GiB fold has a few thousand files.
 const (
 	MaxManifest = 64 << 20
-	MaxFiles    = 150_000
-	// MaxPath is the longest file path in bytes, which is the limit of a plain tar header.
-	MaxPath = 100
+	maxFiles    = 150_000
+	// maxPath is the longest file path in bytes, which is the limit of a plain tar header.
+	maxPath = 100
 )
 
 // Hash is a BLAKE3 hash of 32 bytes.

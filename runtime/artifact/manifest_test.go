@@ -225,7 +225,7 @@ func TestManifestsRefused(t *testing.T) {
 		"absolute": file(`/data/sub/a`), "traversal": file(`data/../a`), "out": file(`../data/a`), "dot": file(`data/./a`),
 		"elsewhere": file(`dato/a`), "not below": file(`data`), "the folder": file(`data/`), "double slash": file(`data//a`),
 		"the manifest": file(ManifestName), "backslash": file(`data\\a`), "backslash inside": file(`data/a\\..\\..\\b`),
-		"control": file(`data/a\u0000b`), "line": file(`data/a\nb`), "colon": file(`data/c:x`), "too long": file("data/" + strings.Repeat("a", MaxPath)),
+		"control": file(`data/a\u0000b`), "line": file(`data/a\nb`), "colon": file(`data/c:x`), "too long": file("data/" + strings.Repeat("a", maxPath)),
 		"the same path": file(`data/000002.sst`), "a folder too": file(`data/000002.sst/a`), "empty": file(``), "up at the end": file(`data/..`),
 	} {
 		m, err := Parse([]byte(text))
@@ -244,12 +244,12 @@ func TestManifestOfALargeFold(t *testing.T) {
 	testkit.Long(t)
 	in := three(t)
 	in.Files = nil
-	for i := range MaxFiles {
+	for i := range maxFiles {
 		in.Files = append(in.Files, File{Path: fmt.Sprintf("data/%06d.sst", i), Size: 128 << 20})
 	}
 	m, err := in.sealed()
 	testkit.Must(t, err)
-	if len(m.Files) != MaxFiles || m.Size() != MaxFiles*128<<20 {
+	if len(m.Files) != maxFiles || m.Size() != maxFiles*128<<20 {
 		t.Errorf("%d files of %d bytes", len(m.Files), m.Size())
 	}
 	in.Files = append(in.Files, File{Path: "data/one.sst"})

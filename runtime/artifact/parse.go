@@ -63,7 +63,7 @@ const (
 	// maxSamples is far more than a fold records.
 	maxSamples = 64
 	// maxTokens bounds the memory of decoding. A file takes eight.
-	maxTokens = 10 * MaxFiles
+	maxTokens = 10 * maxFiles
 )
 
 // loneSurrogates accepts escapes such as \ud800. Parse has checked the bytes themselves.
@@ -131,8 +131,8 @@ func lowerHex(s string) ([]byte, error) {
 }
 
 func (m *Manifest) setFiles(files []wireFile) error {
-	if len(files) > MaxFiles {
-		return fmt.Errorf("%w: more than %d files", ErrTooLarge, MaxFiles)
+	if len(files) > maxFiles {
+		return fmt.Errorf("%w: more than %d files", ErrTooLarge, maxFiles)
 	}
 	for i, f := range files {
 		hash, err := lowerHex(f.Hash)

@@ -34,7 +34,7 @@ func (m *Manifest) PackedSize() int64 {
 
 func tarPadding(size int64) int { return int((tarBlock - size%tarBlock) % tarBlock) }
 
-// tarHeader returns the header of a regular file whose name has at most MaxPath bytes.
+// tarHeader returns the header of a regular file whose name has at most maxPath bytes.
 func tarHeader(name string, size int64) []byte {
 	b := make([]byte, tarBlock)
 	copy(b, name)

@@ -58,7 +58,7 @@ func TestPackedIsATar(t *testing.T) {
 
 // TestTarHeaders: the longest name, and a size that octal digits don't hold.
 func TestTarHeaders(t *testing.T) {
-	name := DataName + "/" + strings.Repeat("n", MaxPath-len(DataName)-1)
+	name := DataName + "/" + strings.Repeat("n", maxPath-len(DataName)-1)
 	for _, size := range []int64{0, 1, tarOctal - 1, tarOctal, 1 << 50, 1<<63 - 1} {
 		h, err := tar.NewReader(bytes.NewReader(tarHeader(name, size))).Next()
 		if err != nil || h.Name != name || h.Size != size || h.Typeflag != tar.TypeReg {

@@ -53,7 +53,7 @@ func (m *Manifest) validate() error {
 // badPath returns the reason why p is invalid, or "".
 func badPath(p string) string {
 	switch {
-	case len(p) > MaxPath:
+	case len(p) > maxPath:
 		return "the path is too long"
 	case !strings.HasPrefix(p, DataName+"/"), p != path.Clean(p), !filepath.IsLocal(filepath.FromSlash(p)):
 		return "the path is not a clean path below " + DataName

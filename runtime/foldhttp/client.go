@@ -66,7 +66,7 @@ func (c *Client) Status(ctx context.Context) (r Report, err error) {
 	return r, err
 }
 
-// Rejected returns up to limit rejected keys. The limit is from 1 to MaxRejected.
+// Rejected returns up to limit rejected keys. The limit is from 1 to 10,000.
 func (c *Client) Rejected(ctx context.Context, limit int) (r Rejected, err error) {
 	err = c.getJSON(ctx, "/rejected", url.Values{"limit": {strconv.Itoa(limit)}}, &r)
 	return r, err

@@ -12,8 +12,8 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// MaxRejected is the highest limit that /rejected accepts.
-const MaxRejected = 10_000
+// maxRejected is the highest limit that /rejected accepts.
+const maxRejected = 10_000
 
 // Rejected is the body of /rejected.
 type Rejected struct {
@@ -38,8 +38,8 @@ type RejectedKey struct {
 
 func (v view) serveRejected(w http.ResponseWriter, r *http.Request) {
 	limit, err := strconv.Atoi(cmp.Or(r.URL.Query().Get("limit"), "100"))
-	if err != nil || limit < 1 || limit > MaxRejected {
-		http.Error(w, fmt.Sprintf("limit must be a number from 1 to %d", MaxRejected), http.StatusBadRequest)
+	if err != nil || limit < 1 || limit > maxRejected {
+		http.Error(w, fmt.Sprintf("limit must be a number from 1 to %d", maxRejected), http.StatusBadRequest)
 		return
 	}
 	list, err := v.rejected(r.Context(), limit, v.targets()...)

@@ -8,39 +8,39 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/internal/testkit/kvconform"
 	"github.com/typedfold/fold/runtime/kv"
-	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
 func TestConformance(t *testing.T) {
 	t.Parallel()
-	kvtest.RunConformance(t, func(t *testing.T) kvtest.Target {
-		return target(t, natskv.BucketConfig{MarkerTTL: time.Minute}, kvtest.Capabilities{TTL: true, AgeOut: true, PurgeMarkers: true})
+	kvconform.Run(t, func(t *testing.T) kvconform.Target {
+		return target(t, natskv.BucketConfig{MarkerTTL: time.Minute}, kvconform.Capabilities{TTL: true, AgeOut: true, PurgeMarkers: true})
 	})
 }
 
 func TestConformanceOfAReferenceBucket(t *testing.T) {
 	t.Parallel()
-	kvtest.RunConformance(t, func(t *testing.T) kvtest.Target {
+	kvconform.Run(t, func(t *testing.T) kvconform.Target {
 		cfg := natskv.BucketConfig{EmptyPut: natskv.EmptyPutIsTombstone, MessageTTL: natskv.Off}
-		return target(t, cfg, kvtest.Capabilities{EmptyPutIsTombstone: true, PurgeMarkers: true})
+		return target(t, cfg, kvconform.Capabilities{EmptyPutIsTombstone: true, PurgeMarkers: true})
 	})
 }
 
-func target(t *testing.T, cfg natskv.BucketConfig, can kvtest.Capabilities) kvtest.Target {
+func target(t *testing.T, cfg natskv.BucketConfig, can kvconform.Capabilities) kvconform.Target {
 	return targetOf(newRig(t, cfg), cfg, can)
 }
 
-func targetOf(r *rig, cfg natskv.BucketConfig, can kvtest.Capabilities) kvtest.Target {
-	return kvtest.Target{
+func targetOf(r *rig, cfg natskv.BucketConfig, can kvconform.Capabilities) kvconform.Target {
+	return kvconform.Target{
 		Bucket: r.bucket,
 		Can:    can,
 		Markers: protocol.MarkerRules{
 			Purge: true, Rollup: true, MessageTTL: cfg.MarkerTTL > 0, MarkerTTL: cfg.MarkerTTL.Nanoseconds(),
 		},
-		Admin: kvtest.Admin{
+		Admin: kvconform.Admin{
 			EvictTo: func(ctx context.Context, rev uint64) error {
 				s, err := r.js.Stream(ctx, "KV_b")
 				if err != nil {

@@ -94,11 +94,10 @@ type ConnectHooks struct {
 
 // Conn is a NATS connection that can be connected again after Shutdown. It is safe for concurrent use.
 type Conn struct {
-	about    string                // the options without secrets
-	secret   func() ConnectOptions // a closure, so that printing a Conn cannot reveal secrets
-	borrowed *nats.Conn            // set by FromConn; owned by the caller
-	dial     chan struct{}         // cancellable lock, held while dialing or shutting down
-	active   atomic.Pointer[session]
+	about  string                // the options without secrets
+	secret func() ConnectOptions // a closure, so that printing a Conn cannot reveal secrets
+	dial   chan struct{}         // cancellable lock, held while dialing or shutting down
+	active atomic.Pointer[session]
 }
 
 type session struct {
@@ -122,13 +121,6 @@ func Connect(ctx context.Context, o ConnectOptions) (*Conn, error) {
 	return c, nil
 }
 
-// FromConn wraps a connection that the caller owns. Shutdown does not close nc.
-func FromConn(nc *nats.Conn) (*Conn, error) {
-	c := NewConn(ConnectOptions{})
-	c.borrowed = nc
-	return c, c.attach(nc)
-}
-
 // Connect connects c, also after Shutdown. It does nothing if c has a connection, so concurrent calls create only one.
 func (c *Conn) Connect(ctx context.Context) error {
 	select {
@@ -139,9 +131,6 @@ func (c *Conn) Connect(ctx context.Context) error {
 	defer func() { c.dial <- struct{}{} }()
 	if s := c.active.Load(); s != nil && natsdial.Status(s.nc) != nats.CLOSED {
 		return nil
-	}
-	if c.borrowed != nil {
-		return c.attach(c.borrowed)
 	}
 	nc, err := c.secret().connect(ctx)
 	if err != nil {
@@ -155,9 +144,6 @@ func (c *Conn) Connect(ctx context.Context) error {
 }
 
 func (c *Conn) attach(nc *nats.Conn) error {
-	if nc == nil || nc == c.borrowed && natsdial.Status(nc) == nats.CLOSED {
-		return fmt.Errorf("connect: the connection is closed: %w", ErrNotConnected)
-	}
 	o := c.secret()
 	js, err := jsapi.New(nc, o.Domain, o.APIPrefix)
 	if err != nil {
@@ -325,7 +311,7 @@ func (c *Conn) Shutdown(ctx context.Context) error {
 	}
 	defer func() { c.dial <- struct{}{} }()
 	s := c.active.Swap(nil)
-	if s == nil || c.borrowed != nil {
+	if s == nil {
 		return nil
 	}
 	defer s.nc.Close()

@@ -101,28 +101,6 @@ func TestHealthFollowsTheServer(t *testing.T) {
 	}
 }
 
-func TestBorrowedConnectionIsNotClosed(t *testing.T) {
-	r := newRig(t, natskv.BucketConfig{})
-	c, err := natskv.FromConn(r.nc)
-	if err != nil || !c.Healthy() {
-		t.Fatal(err)
-	}
-	if err := c.Shutdown(testkit.Context(t)); err != nil {
-		t.Fatal(err)
-	}
-	if !r.nc.IsConnected() || c.Healthy() {
-		t.Fatal("shutdown closed what it had borrowed, or did not let go")
-	}
-	if err := c.Connect(testkit.Context(t)); err != nil || !c.Healthy() {
-		t.Fatal(err)
-	}
-	r.nc.Close()
-	if err := c.Shutdown(testkit.Context(t)); err != nil {
-		t.Fatal(err)
-	}
-	wantErr(t, c.Connect(testkit.Context(t)), natskv.ErrNotConnected)
-}
-
 func TestUnreachableServers(t *testing.T) {
 	addr := hangsUp(t)
 	if _, err := natskv.Connect(testkit.Context(t), natskv.ConnectOptions{URL: addr}); err == nil || !strings.Contains(err.Error(), addr) {

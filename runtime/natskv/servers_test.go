@@ -10,9 +10,9 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/internal/testkit/kvconform"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/kv"
-	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
@@ -45,11 +45,11 @@ func TestServersConform(t *testing.T) {
 	t.Parallel()
 	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
 		t.Parallel()
-		cfg, can := natskv.BucketConfig{}, kvtest.Capabilities{PurgeMarkers: true}
+		cfg, can := natskv.BucketConfig{}, kvconform.Capabilities{PurgeMarkers: true}
 		if v.AtLeast(11) {
 			cfg.MarkerTTL, can.TTL, can.AgeOut = time.Minute, true, true
 		}
-		kvtest.RunConformance(t, func(t *testing.T) kvtest.Target {
+		kvconform.Run(t, func(t *testing.T) kvconform.Target {
 			g := targetOf(rigOn(t, natskv.ConnectOptions{URL: natstest.NewProcess(t, v, "").URL()}, cfg), cfg, can)
 			if !v.AtLeast(12) {
 				g.Bucket = struct{ kv.Bucket }{g.Bucket} // without batches and fences

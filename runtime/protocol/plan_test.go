@@ -73,7 +73,7 @@ func TestListingTruth(t *testing.T) {
 			t.Errorf("%+v: unknown", in)
 		}
 		if in.Known && !in.Inside {
-			if got := ListingIsTruth(in.Evicts, in.First, in.Seen); got == mayMiss {
+			if got := listingIsTruth(in.Evicts, in.First, in.Seen); got == mayMiss {
 				t.Errorf("%+v: listing is the truth: %v", in, got)
 			}
 		}

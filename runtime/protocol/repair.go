@@ -98,15 +98,16 @@ func (t Truth) String() string {
 	}
 }
 
-// ListingIsTruth reports whether a listing is authoritative: retention cannot evict current values, or has removed
+// listingIsTruth reports whether a listing is authoritative: retention cannot evict current values, or has removed
 // nothing yet. It is always false once the fold has seen an eviction, since an evicted key stays missing even if the
 // settings change.
-func ListingIsTruth(evicts bool, first uint64, seenEvicting bool) bool {
+func listingIsTruth(evicts bool, first uint64, seenEvicting bool) bool {
 	return !seenEvicting && (!evicts || first <= 1)
 }
 
-// ListingTruth extends ListingIsTruth to unknown retention and to evictions that don't advance the first revision. A
-// log that holds all that was ever written has evicted nothing, so the first node of a new bucket needs no artifact.
+// ListingTruth reports whether a listing is authoritative. It allows for unknown retention, and for evictions that
+// don't advance the first revision. A log that holds all that was ever written has evicted nothing, so the first node
+// of a new bucket needs no artifact.
 func ListingTruth(r Retention, seenEvicting bool) Truth {
 	switch {
 	case seenEvicting:
@@ -115,7 +116,7 @@ func ListingTruth(r Retention, seenEvicting bool) Truth {
 		return TruthUnknown
 	case HasEvicted(r):
 		return TruthNo
-	case ListingIsTruth(r.Evicts, r.First, seenEvicting):
+	case listingIsTruth(r.Evicts, r.First, seenEvicting):
 		return TruthYes
 	}
 	return TruthNo

@@ -130,7 +130,7 @@ func TestRelistMemoryDoesNotGrowWithTheFold(t *testing.T) {
 func BenchmarkRelist(b *testing.B) {
 	const n = 200_000
 	s := fillCounted(b, n)
-	for _, runBytes := range []int{1 << 20, DefaultRunBytes} {
+	for _, runBytes := range []int{1 << 20, defaultRunBytes} {
 		b.Run(fmt.Sprintf("RunBytes=%dMiB", runBytes>>20), func(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {

@@ -16,13 +16,14 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/typedfold/fold/client"
+	"github.com/typedfold/fold/internal/cli/novametrics"
 	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
+	"github.com/typedfold/fold/internal/testkit/memstore"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact/objects"
-	"github.com/typedfold/fold/runtime/artifact/objects/mem"
 	"github.com/typedfold/fold/runtime/artifact/rounds"
 	"github.com/typedfold/fold/runtime/artifact/transport"
 	"github.com/typedfold/fold/runtime/foldhttp"
@@ -32,7 +33,6 @@ import (
 	"github.com/typedfold/fold/runtime/lease"
 	"github.com/typedfold/fold/runtime/store/pebblestore"
 	"github.com/typedfold/fold/server"
-	"github.com/typedfold/fold/server/novametrics"
 )
 
 const (
@@ -97,7 +97,7 @@ func (n node) catchUp(t testing.TB) {
 
 // export publishes an artifact, on a schedule that is too slow for an hour's retention.
 func (n node) export(t *testing.T) *rounds.Scheduler {
-	store, err := mem.Open(objects.Options{})
+	store, err := memstore.Open(objects.Options{})
 	testkit.Must(t, err)
 	tr, err := transport.New(transport.Options{Store: store, Key: "test"})
 	testkit.Must(t, err)

@@ -12,8 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit/memstore"
 	"github.com/typedfold/fold/runtime/artifact/objects"
-	"github.com/typedfold/fold/runtime/artifact/objects/mem"
 )
 
 // rig is a driver over a store in memory whose operations can be made to fail.
@@ -27,7 +27,7 @@ type rig struct {
 
 func newRig(t *testing.T, o objects.Options) (*rig, *objects.Guarded) {
 	t.Helper()
-	m, err := mem.Open(objects.Options{})
+	m, err := memstore.Open(objects.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}

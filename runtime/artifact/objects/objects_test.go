@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit/memstore"
 	"github.com/typedfold/fold/runtime/artifact/objects"
-	"github.com/typedfold/fold/runtime/artifact/objects/mem"
 )
 
 func TestRedactURL(t *testing.T) {
@@ -51,7 +51,7 @@ func TestOpeners(t *testing.T) {
 		if opened = u.Host; opened == "bad" {
 			return nil, errors.New("no: mem://bad?sig=SECRET")
 		}
-		return mem.Open(o)
+		return memstore.Open(o)
 	}}
 	if s, err := openers.Open(t.Context(), "mem://x?a=b", objects.Options{}); s == nil || err != nil || opened != "x" {
 		t.Errorf("%v, %v, opened %q", s, err, opened)
@@ -132,7 +132,7 @@ func TestOptions(t *testing.T) {
 		if bad.Validate() == nil {
 			t.Errorf("%+v is taken", bad)
 		}
-		if _, err := mem.Open(bad); err == nil {
+		if _, err := memstore.Open(bad); err == nil {
 			t.Errorf("a store opens with %+v", bad)
 		}
 	}

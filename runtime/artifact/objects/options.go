@@ -11,10 +11,10 @@ import (
 // Defaults of Options.
 const (
 	DefaultTimeout    = 30 * time.Second
-	DefaultStall      = 5 * time.Minute
-	DefaultAttempts   = 4
-	DefaultBackoff    = 200 * time.Millisecond
-	DefaultMaxBackoff = 5 * time.Second
+	defaultStall      = 5 * time.Minute
+	defaultAttempts   = 4
+	defaultBackoff    = 200 * time.Millisecond
+	defaultMaxBackoff = 5 * time.Second
 	DefaultMaxPointer = 64 << 20
 )
 
@@ -24,12 +24,12 @@ type Options struct {
 	// means DefaultTimeout.
 	Timeout time.Duration
 	// Stall limits the time without progress at either end of a transfer, and one attempt at
-	// CleanUploads. A part of an upload counts as progress only when complete. 0 means DefaultStall.
+	// CleanUploads. A part of an upload counts as progress only when complete. 0 means 5 minutes.
 	Stall time.Duration
-	// Attempts is the maximum number of tries per operation. 0 means DefaultAttempts.
+	// Attempts is the maximum number of tries per operation. 0 means 4.
 	Attempts int
 	// Backoff is the wait after the first attempt. It doubles up to MaxBackoff, and each wait is shortened by up to a
-	// half, at random. 0 is DefaultBackoff and DefaultMaxBackoff.
+	// half, at random. The defaults are 200 ms and 5 s.
 	Backoff, MaxBackoff time.Duration
 	// MaxPointer is the largest pointer in bytes; 0 is DefaultMaxPointer.
 	MaxPointer int64
@@ -52,10 +52,10 @@ func (o Options) Validate() error {
 
 func (o Options) withDefaults() Options {
 	orDefault(&o.Timeout, DefaultTimeout)
-	orDefault(&o.Stall, DefaultStall)
-	orDefault(&o.Attempts, DefaultAttempts)
-	orDefault(&o.Backoff, DefaultBackoff)
-	orDefault(&o.MaxBackoff, max(DefaultMaxBackoff, o.Backoff))
+	orDefault(&o.Stall, defaultStall)
+	orDefault(&o.Attempts, defaultAttempts)
+	orDefault(&o.Backoff, defaultBackoff)
+	orDefault(&o.MaxBackoff, max(defaultMaxBackoff, o.Backoff))
 	orDefault(&o.MaxPointer, DefaultMaxPointer)
 	return o
 }

@@ -10,8 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/typedfold/fold/internal/testkit/memstore"
 	"github.com/typedfold/fold/runtime/artifact/objects"
-	"github.com/typedfold/fold/runtime/artifact/objects/mem"
 )
 
 // breaking is a driver whose streams break off: each one after the next count of bytes, and none once they are used up.
@@ -28,7 +28,7 @@ type breaking struct {
 
 func newBreaking(t *testing.T, value string, o objects.Options, after ...int64) (*breaking, *objects.Guarded) {
 	t.Helper()
-	m, err := mem.Open(objects.Options{})
+	m, err := memstore.Open(objects.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,9 +14,9 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/internal/testkit/memstore"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/artifact/objects"
-	"github.com/typedfold/fold/runtime/artifact/objects/mem"
 	"github.com/typedfold/fold/runtime/artifact/transport"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
@@ -51,7 +51,7 @@ type node struct {
 // newNode returns the first node of a fleet. The node closes its own store.
 func newNode(t *testing.T, limits kvtest.Limits) *node {
 	t.Helper()
-	s, err := mem.Open(objects.Options{Attempts: 1})
+	s, err := memstore.Open(objects.Options{Attempts: 1})
 	testkit.Must(t, err)
 	n := &node{t: t, limits: limits, log: kvtest.NewLog(kvtest.Options{Limits: limits}), leases: kvtest.NewLog(kvtest.Options{Bucket: "leases"}), objects: &faultyObjects{Store: s}}
 	n.make("node-1")

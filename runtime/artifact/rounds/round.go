@@ -31,7 +31,7 @@ type Round struct {
 	// Scratch is the directory that holds the artifact until it is published, ideally on the fold's
 	// file system. It is created if needed.
 	Scratch string
-	// Keep is the number of generations to keep. 0 means transport.DefaultKeep.
+	// Keep is the number of generations to keep. 0 means 3.
 	Keep int
 	// Live reads the log's state from its leader. It is usually the bucket's Info method.
 	Live transport.Live

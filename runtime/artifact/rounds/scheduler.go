@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	// DefaultMost is the default maximum interval between exports.
-	DefaultMost = 6 * time.Hour
+	// defaultMost is the default maximum interval between exports.
+	defaultMost = 6 * time.Hour
 	// The scheduler polls the pointer and the log eight times per period, within these bounds.
 	minPoll, maxPoll = time.Second, 5 * time.Minute
 	// firstRetry is the pause after a round that failed; it doubles up to the period.
@@ -30,7 +30,7 @@ const (
 type SchedulerOptions struct {
 	Round *Round
 	// Least and Most bound the interval between the fleet's exports. Least defaults to the round's
-	// TTL, Most to the larger of DefaultMost and Least. If Least is too long for the log's
+	// TTL, Most to the larger of 6 hours and Least. If Least is too long for the log's
 	// retention, Events.Risk is called.
 	Least, Most time.Duration
 	Events      Events
@@ -88,7 +88,7 @@ func (o SchedulerOptions) withDefaults() SchedulerOptions {
 		o.Least = o.Round.TTL
 	}
 	if o.Most == 0 {
-		o.Most = max(DefaultMost, o.Least)
+		o.Most = max(defaultMost, o.Least)
 	}
 	return o
 }

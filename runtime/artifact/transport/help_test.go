@@ -17,10 +17,10 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/internal/testkit/memstore"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/artifact/objects/dir"
-	"github.com/typedfold/fold/runtime/artifact/objects/mem"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 	"github.com/typedfold/fold/runtime/store/logstore"
@@ -99,7 +99,7 @@ func unreadable(context.Context) (kv.LogInfo, error) { return kv.LogInfo{}, errL
 
 func memory(t testing.TB) objects.Store {
 	t.Helper()
-	s, err := mem.Open(objects.Options{Backoff: time.Millisecond, MaxBackoff: time.Millisecond})
+	s, err := memstore.Open(objects.Options{Backoff: time.Millisecond, MaxBackoff: time.Millisecond})
 	testkit.Must(t, err)
 	return s
 }

@@ -13,13 +13,12 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// DefaultKeep is the default number of generations to keep.
-const DefaultKeep = 3
+// defaultKeep is the default number of generations to keep.
+const defaultKeep = 3
 
 // PruneOptions configure Prune.
 type PruneOptions struct {
-	// Keep is the number of newest generations to keep, including the current one. 0 means
-	// DefaultKeep.
+	// Keep is the number of newest generations to keep, including the current one. 0 means 3.
 	Keep int
 	// TTL is the export lease's TTL. Objects younger than four TTLs are kept.
 	TTL time.Duration
@@ -83,7 +82,7 @@ func (t *Transport) prune(ctx context.Context, o PruneOptions) (done Pruned, err
 		return done, fatal
 	}
 	if o.Keep == 0 {
-		o.Keep = DefaultKeep
+		o.Keep = defaultKeep
 	}
 	for _, name := range c.prunable(all, o.Keep) {
 		now, _, _, err := t.readPointer(ctx)

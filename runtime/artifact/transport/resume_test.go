@@ -12,8 +12,8 @@ import (
 	"testing/synctest"
 
 	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/internal/testkit/memstore"
 	"github.com/typedfold/fold/runtime/artifact/objects"
-	"github.com/typedfold/fold/runtime/artifact/objects/mem"
 )
 
 // brittle is a driver whose streams of payloads break off after some bytes each.
@@ -56,7 +56,7 @@ func TestDownloadResumes(t *testing.T) {
 	e := export(t, spec{log: logA, rev: 5, fill: 3000})
 	for _, after := range []int64{1, 511, 512, 513, 1000, e.m.PackedSize() - 1} {
 		synctest.Test(t, func(t *testing.T) {
-			s, err := mem.Open(objects.Options{})
+			s, err := memstore.Open(objects.Options{})
 			testkit.Must(t, err)
 			line := &brittle{Guarded: s, after: after}
 			g, err := objects.Guard(line, "brittle", objects.Options{Attempts: 2})
@@ -82,7 +82,7 @@ func TestDownloadResumes(t *testing.T) {
 func TestDownloadMeetsAPrune(t *testing.T) {
 	e := export(t, spec{log: logA, rev: 5})
 	synctest.Test(t, func(t *testing.T) {
-		s, err := mem.Open(objects.Options{})
+		s, err := memstore.Open(objects.Options{})
 		testkit.Must(t, err)
 		all := transportOn(t, s)
 		wantPublished(t, all, e, liveAt(logA, 1, 5))
@@ -101,7 +101,7 @@ func TestDownloadMeetsAPrune(t *testing.T) {
 func TestALaterDownloadSkipsTheFilesThatHaveArrived(t *testing.T) {
 	const fileBytes = 2 << 20
 	e := export(t, spec{log: logA, rev: 5, fill: fileBytes})
-	s, err := mem.Open(objects.Options{})
+	s, err := memstore.Open(objects.Options{})
 	testkit.Must(t, err)
 	wantPublished(t, transportOn(t, s), e, liveAt(logA, 1, 5))
 	o := taken

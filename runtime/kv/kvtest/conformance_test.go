@@ -3,17 +3,19 @@ package kvtest
 import (
 	"context"
 	"testing"
+
+	"github.com/typedfold/fold/internal/testkit/kvconform"
 )
 
 // target returns the simulated log as a target of the suite.
-func target(o Options, can Capabilities) func(t *testing.T) Target {
-	return func(*testing.T) Target {
+func target(o Options, can kvconform.Capabilities) func(t *testing.T) kvconform.Target {
+	return func(*testing.T) kvconform.Target {
 		l := NewLog(o)
-		return Target{
+		return kvconform.Target{
 			Bucket:  l,
 			Can:     can,
 			Markers: o.Limits.markers(),
-			Admin: Admin{
+			Admin: kvconform.Admin{
 				EvictTo:  func(_ context.Context, rev uint64) error { l.EvictTo(rev); return nil },
 				Recreate: func(context.Context) error { l.Recreate(); return nil },
 				PutAgedOut: func(_ context.Context, key string, value []byte) error {
@@ -29,27 +31,15 @@ func target(o Options, can Capabilities) func(t *testing.T) Target {
 }
 
 func TestConformance(t *testing.T) {
-	all := Capabilities{AgeOut: true, PurgeMarkers: true, Rewind: true}
+	all := kvconform.Capabilities{AgeOut: true, PurgeMarkers: true, Rewind: true}
 	withTTL := all
 	withTTL.TTL = true
 	reference := all
 	reference.EmptyPutIsTombstone = true
-	t.Run("Reference", func(t *testing.T) { RunConformance(t, target(Options{EmptyPutIsTombstone: true}, reference)) })
-	t.Run("Plain", func(t *testing.T) { RunConformance(t, target(Options{}, all)) })
-	t.Run("Prefetching", func(t *testing.T) { RunConformance(t, target(Options{Prefetch: 16}, all)) })
-	sealed := Capabilities{AgeOut: true, Rewind: true, Sealed: true}
-	t.Run("Sealed", func(t *testing.T) { RunConformance(t, target(Options{Limits: Limits{Sealed: true}}, sealed)) })
-	t.Run("TTL", func(t *testing.T) { RunConformance(t, target(Options{Limits: Limits{AllowTTL: true}}, withTTL)) })
-}
-
-// A target that claims a feature without the hook for it is reported.
-func TestConformanceNamesMissingHooks(t *testing.T) {
-	g := Target{Can: Capabilities{AgeOut: true, Rewind: true}}
-	if got := g.missing(); len(got) != 4 {
-		t.Fatal(got)
-	}
-	g = target(Options{}, Capabilities{AgeOut: true, PurgeMarkers: true, Rewind: true})(t)
-	if got := g.missing(); got != nil {
-		t.Fatal(got)
-	}
+	t.Run("Reference", func(t *testing.T) { kvconform.Run(t, target(Options{EmptyPutIsTombstone: true}, reference)) })
+	t.Run("Plain", func(t *testing.T) { kvconform.Run(t, target(Options{}, all)) })
+	t.Run("Prefetching", func(t *testing.T) { kvconform.Run(t, target(Options{Prefetch: 16}, all)) })
+	sealed := kvconform.Capabilities{AgeOut: true, Rewind: true, Sealed: true}
+	t.Run("Sealed", func(t *testing.T) { kvconform.Run(t, target(Options{Limits: Limits{Sealed: true}}, sealed)) })
+	t.Run("TTL", func(t *testing.T) { kvconform.Run(t, target(Options{Limits: Limits{AllowTTL: true}}, withTTL)) })
 }

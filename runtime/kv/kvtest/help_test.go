@@ -56,3 +56,14 @@ func render(d kv.Delivery) string {
 	fmt.Fprintf(&b, "|%d", d.Frontier)
 	return b.String()
 }
+
+// fold applies updates to a map as a fold does.
+func fold(into map[string]string, updates []kv.Update) {
+	for _, u := range updates {
+		if u.Op.Removes() {
+			delete(into, u.Key)
+		} else {
+			into[u.Key] = string(u.Value)
+		}
+	}
+}

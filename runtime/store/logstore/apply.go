@@ -88,8 +88,8 @@ func checkBatch(b *store.Batch) error {
 }
 
 func checkSize(name string, key, value, limit int) error {
-	if key > MaxKey {
-		return &SizeError{Key: name, What: "key", Size: key, Limit: MaxKey}
+	if key > maxKey {
+		return &SizeError{Key: name, What: "key", Size: key, Limit: maxKey}
 	}
 	if value > limit {
 		return &SizeError{Key: name, What: "value", Size: value, Limit: limit}

@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
-	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -138,8 +136,8 @@ func TestErrors(t *testing.T) {
 	long := put("k", "", 1)
 	long.ContentType = strings.Repeat("x", maxContentType+1)
 	for what, b := range map[string]*store.Batch{
-		"key":          {Updates: []kv.Update{put(strings.Repeat("k", MaxKey+1), "", 1)}},
-		"op key":       {Ops: []store.Op{{Key: make([]byte, MaxKey+2)}}},
+		"key":          {Updates: []kv.Update{put(strings.Repeat("k", maxKey+1), "", 1)}},
+		"op key":       {Ops: []store.Op{{Key: make([]byte, maxKey+2)}}},
 		"content type": {Updates: []kv.Update{long}},
 		"op value":     {Ops: []store.Op{{Key: []byte("ak"), Value: make([]byte, MaxValue+maxRecordHead+1)}}},
 	} {
@@ -148,7 +146,7 @@ func TestErrors(t *testing.T) {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
-	largest := put(strings.Repeat("k", MaxKey), "", 1)
+	largest := put(strings.Repeat("k", maxKey), "", 1)
 	largest.Value, largest.ContentType = make([]byte, MaxValue), long.ContentType[1:]
 	rec := store.AppendRecord(nil, &largest)
 	b := &store.Batch{Updates: []kv.Update{largest}, Ops: []store.Op{{Key: store.AppendKey(nil, store.SpaceAccepted, largest.Key), Value: rec}}}
@@ -208,37 +206,5 @@ func TestPutSize(t *testing.T) {
 		if got, want := putSize(1, n), int64(len(appendPutHead(nil, 1, n))+1+n); got != want {
 			t.Errorf("value of %d bytes: %d, want %d", n, got, want)
 		}
-	}
-}
-
-func TestInspect(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "log")
-	s, err := Open(path, Options{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := s.Apply(t.Context(), &store.Batch{Updates: []kv.Update{put("a", "1", 1), put("b", "2", 2)}}, kv.CursorAt(2)); err != nil {
-		t.Fatal(err)
-	}
-	c, err := Inspect(path) // while it is open
-	if err != nil || c.Cursor != kv.CursorAt(2) || c.Keys != 2 || c.Format != 3 || c.TornBytes != 0 || c.LiveBytes == 0 || c.Bytes != int64(s.Stats().DiskBytes) {
-		t.Fatalf("%+v, %v", c, err)
-	}
-	if err := s.Close(); err != nil {
-		t.Fatal(err)
-	}
-	data, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	writeFile(t, path, append(data, 1, 2, 3))
-	if c, err = Inspect(path); err != nil || c.TornBytes != 3 {
-		t.Fatalf("%+v, %v", c, err)
-	}
-	sameFile(t, path, append(data, 1, 2, 3))
-	data[len(magic)] = 9
-	writeFile(t, path, data)
-	if _, err := Inspect(path); !errors.Is(err, store.ErrFormat) {
-		t.Fatalf("another version: %v", err)
 	}
 }

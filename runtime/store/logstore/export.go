@@ -5,10 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
 
-	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -52,35 +50,6 @@ func (s *Store) Export(ctx context.Context, dir string) error {
 		}
 	}
 	return err
-}
-
-// Contents summarizes a log file.
-type Contents struct {
-	Format int
-	Cursor kv.Cursor
-	Keys   int
-	// Bytes is the file's size, LiveBytes its approximate size after compaction, and TornBytes the
-	// length of the tail that Open would drop.
-	Bytes, LiveBytes, TornBytes int64
-}
-
-// Inspect reads and checks a log file of either format as Open does, but takes no lock and writes
-// nothing. A file that is being written may appear to have a torn tail.
-func Inspect(path string) (Contents, error) {
-	file, err := osFS{}.OpenFile(path, os.O_RDONLY)
-	if err != nil {
-		return Contents{}, ioError("open", path, err)
-	}
-	defer file.Close()
-	size, err := file.Size()
-	if err != nil {
-		return Contents{}, ioError("open", path, err)
-	}
-	l, err := load(path, file, size)
-	if err != nil {
-		return Contents{}, err
-	}
-	return Contents{Format: l.format, Cursor: l.cursor, Keys: l.table.tree.Len(), Bytes: size, LiveBytes: l.table.live, TornBytes: l.torn}, nil
 }
 
 // verify reads an exported file back.

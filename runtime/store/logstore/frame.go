@@ -25,7 +25,7 @@ const (
 	maxContentType = 1 << 12
 	maxRecordHead  = maxContentType + 64
 	// maxPayload is the longest payload of a frame: frameTarget, one record of the largest key and value, and a cursor.
-	maxPayload = frameTarget + MaxValue + maxRecordHead + MaxKey + 64
+	maxPayload = frameTarget + MaxValue + maxRecordHead + maxKey + 64
 
 	kindBase  = 'B'
 	kindBatch = 'A'

@@ -35,25 +35,25 @@ func (d Durability) String() string {
 
 // Defaults of Options.
 const (
-	DefaultFlushInterval = 100 * time.Millisecond
-	DefaultCompactBytes  = 10 << 20
+	defaultFlushInterval = 100 * time.Millisecond
+	defaultCompactBytes  = 10 << 20
 )
 
 // Limits of the format.
 const (
 	// MaxValue is the longest value: NATS's largest payload.
 	MaxValue = 64 << 20
-	// MaxKey is the longest key, without its space byte.
-	MaxKey = 1<<16 - 1
+	// maxKey is the longest key, without its space byte.
+	maxKey = 1<<16 - 1
 )
 
 // Options configure a store. The zero value is ready to use.
 type Options struct {
 	Durability Durability
-	// FlushInterval is the longest delay of a sync under Interval. 0 means DefaultFlushInterval.
+	// FlushInterval is the longest delay of a sync under Interval. 0 means 100 ms.
 	FlushInterval time.Duration
 	// CompactBytes is the minimum growth of the log between compactions. 0 means
-	// DefaultCompactBytes. The growth must also exceed the live data, so compaction writes at most
+	// 10 MiB. The growth must also exceed the live data, so compaction writes at most
 	// one byte per byte applied.
 	CompactBytes int64
 	// ReadOnly opens an existing log without creating, changing or removing any file. A torn tail
@@ -110,10 +110,10 @@ func (o *Options) Validate() error {
 
 func (o Options) withDefaults() Options {
 	if o.FlushInterval == 0 {
-		o.FlushInterval = DefaultFlushInterval
+		o.FlushInterval = defaultFlushInterval
 	}
 	if o.CompactBytes == 0 {
-		o.CompactBytes = DefaultCompactBytes
+		o.CompactBytes = defaultCompactBytes
 	}
 	if o.FS == nil {
 		o.FS = osFS{}

@@ -253,8 +253,8 @@ func (f *FileV2) appendTo(out *appendFile) error {
 	buf := binary.LittleEndian.AppendUint16([]byte(magic), versionV2)
 	for i := range f.Entries {
 		e := &f.Entries[i]
-		if len(e.Key) > MaxKey {
-			return &SizeError{Key: e.Key, What: "key", Size: len(e.Key), Limit: MaxKey}
+		if len(e.Key) > maxKey {
+			return &SizeError{Key: e.Key, What: "key", Size: len(e.Key), Limit: maxKey}
 		}
 		if len(e.Value) > MaxValue {
 			return &SizeError{Key: e.Key, What: "value", Size: len(e.Value), Limit: MaxValue}

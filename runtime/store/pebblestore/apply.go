@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/cockroachdb/pebble/v2"
+
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -91,7 +92,7 @@ func (s *Store) ingests(b *store.Batch, size uint64) bool {
 		return false
 	case b.Bulk && len(b.Updates) >= s.opts.BulkMinUpdates:
 		return true
-	case b.Bulk && s.opts.BulkMinUpdates == DefaultBulkMinUpdates && room >= minBulkIngest:
+	case b.Bulk && s.opts.BulkMinUpdates == defaultBulkMinUpdates && room >= minBulkIngest:
 		return true
 	case s.share == nil || !s.share.reduced:
 		return false

@@ -12,14 +12,15 @@ import (
 	"github.com/cockroachdb/pebble/v2/objstorage/objstorageprovider"
 	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// DefaultBulkMinUpdates is the default size from which a Bulk batch is ingested as an sstable. With this default, a smaller
+// defaultBulkMinUpdates is the default size from which a Bulk batch is ingested as an sstable. With this default, a smaller
 // Bulk batch is ingested too if it would take 1 MiB of a memtable. Each sstable costs several syncs and deepens level 0, so
 // a load should have a few dozen such batches, or batches of at least this size.
-const DefaultBulkMinUpdates = 32_000
+const defaultBulkMinUpdates = 32_000
 
 const (
 	bulkName    = "bulk-ingest.tmp"

@@ -57,11 +57,11 @@ func (s *Store) iterInMemory(view *blockmap.View, o store.IterOptions) (store.It
 		return nil, err
 	}
 	it, _ := view.Iter(o) // never fails
-	return &Iterator{store: s, inMemory: it}, nil
+	return &iterator{store: s, inMemory: it}, nil
 }
 
 // keyBeforeInMemory is KeyBefore for a store in memory, which keeps no deleted keys.
-func (i *Iterator) keyBeforeInMemory(k []byte) (key []byte, exists bool) {
+func (i *iterator) keyBeforeInMemory(k []byte) (key []byte, exists bool) {
 	exists = i.inMemory.SeekTo(k)
 	if exists && bytes.Equal(i.inMemory.Key(), k) {
 		exists = i.inMemory.Next()

@@ -81,7 +81,7 @@ func TestAStoreInMemoryReturnsTheTypesOfOneOnADisk(t *testing.T) {
 	b := &store.Batch{Ops: []store.Op{{Key: []byte("i2")}, {Key: []byte("i4")}}}
 	testkit.Must(t, s.Apply(t.Context(), b, kv.CursorAt(1)))
 	snap := testkit.Value(s.Snapshot()).(*Snapshot)
-	it := testkit.Value(snap.Iter(store.IterOptions{Reverse: true})).(*Iterator)
+	it := testkit.Value(snap.Iter(store.IterOptions{Reverse: true})).(*iterator)
 	for key, want := range map[string]string{"i1": "", "i2": "", "i3": "i2", "i4": "i2", "i5": "i4"} {
 		if got, exists := it.KeyBefore([]byte(key)); string(got) != want || exists != (want != "") {
 			t.Errorf("KeyBefore(%q) = %q, %v, want %q", key, got, exists, want)

@@ -146,7 +146,7 @@ func (s *Store) iter(r pebble.Reader, o store.IterOptions) (store.Iterator, erro
 	if bytes.Compare(o.Lower, firstSpaceKey) < 0 {
 		o.Lower = firstSpaceKey
 	}
-	i := &Iterator{store: s, options: o}
+	i := &iterator{store: s, options: o}
 	options := pebble.IterOptions{LowerBound: o.Lower, UpperBound: o.Upper}
 	if o.Reverse {
 		options.SkipPoint = i.nearest.visit
@@ -160,8 +160,8 @@ func (s *Store) iter(r pebble.Reader, o store.IterOptions) (store.Iterator, erro
 	return i, nil
 }
 
-// Iterator iterates in key order over a fixed view. It is not safe for concurrent use.
-type Iterator struct {
+// iterator iterates in key order over a fixed view. It is not safe for concurrent use.
+type iterator struct {
 	it      *pebble.Iterator
 	store   *Store // nil after Close
 	options store.IterOptions
@@ -173,7 +173,7 @@ type Iterator struct {
 }
 
 // Next moves to the next key, or the first key on the first call.
-func (i *Iterator) Next() bool {
+func (i *iterator) Next() bool {
 	if i.inMemory != nil {
 		return i.inMemory.Next()
 	}
@@ -191,7 +191,7 @@ func (i *Iterator) Next() bool {
 }
 
 // SeekTo moves to the first key at or past k in the iteration's direction.
-func (i *Iterator) SeekTo(k []byte) bool {
+func (i *iterator) SeekTo(k []byte) bool {
 	if i.inMemory != nil {
 		return i.inMemory.SeekTo(k)
 	}
@@ -204,7 +204,7 @@ func (i *Iterator) SeekTo(k []byte) bool {
 }
 
 // Key returns the current key, which is valid until the iterator moves.
-func (i *Iterator) Key() []byte {
+func (i *iterator) Key() []byte {
 	if i.inMemory != nil {
 		return i.inMemory.Key()
 	}
@@ -212,7 +212,7 @@ func (i *Iterator) Key() []byte {
 }
 
 // Value returns the current value, which is valid until the iterator moves.
-func (i *Iterator) Value() ([]byte, error) {
+func (i *iterator) Value() ([]byte, error) {
 	if i.inMemory != nil {
 		return i.inMemory.Value()
 	}
@@ -224,7 +224,7 @@ func (i *Iterator) Value() ([]byte, error) {
 }
 
 // Err returns the error that ended the iteration, if any.
-func (i *Iterator) Err() error {
+func (i *iterator) Err() error {
 	if i.inMemory != nil {
 		return i.inMemory.Err()
 	}
@@ -235,7 +235,7 @@ func (i *Iterator) Err() error {
 }
 
 // Close releases the iterator. Further calls do nothing.
-func (i *Iterator) Close() error {
+func (i *iterator) Close() error {
 	if i.store == nil {
 		return nil
 	}

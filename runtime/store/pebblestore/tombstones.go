@@ -158,7 +158,7 @@ func (n *nearest) visit(key []byte) (skip bool) {
 // KeyBefore returns a key below k such that none lies between them, or nil if there is none below k or Err is set. Unless exists is
 // true, the key may have been deleted; in return, the call does not step over deleted keys. The key is valid until the next call, and
 // Next needs a SeekTo first. It is for the reverse iterators of a fold's indexes.
-func (i *Iterator) KeyBefore(k []byte) (key []byte, exists bool) {
+func (i *iterator) KeyBefore(k []byte) (key []byte, exists bool) {
 	if i.inMemory != nil {
 		return i.keyBeforeInMemory(k)
 	}

@@ -31,21 +31,21 @@ func comeAndGo(t *testing.T, s *Store, prefix string) {
 }
 
 // stepsOf returns how many steps Pebble takes for read.
-func stepsOf(t *testing.T, s *Store, o store.IterOptions, read func(*Iterator)) int {
+func stepsOf(t *testing.T, s *Store, o store.IterOptions, read func(*iterator)) int {
 	it, err := s.Iter(o)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = it.Close() }()
-	read(it.(*Iterator))
-	stats := it.(*Iterator).it.Stats()
+	read(it.(*iterator))
+	stats := it.(*iterator).it.Stats()
 	return stats.ForwardStepCount[pebble.InternalIterCall] + stats.ReverseStepCount[pebble.InternalIterCall]
 }
 
 func TestKeyBeforeStopsAtADeletedKey(t *testing.T) {
 	s := openWithin(t, nil)
 	comeAndGo(t, s, "d")
-	steps := stepsOf(t, s, store.IterOptions{Lower: []byte("d"), Reverse: true}, func(it *Iterator) {
+	steps := stepsOf(t, s, store.IterOptions{Lower: []byte("d"), Reverse: true}, func(it *iterator) {
 		for _, c := range []struct {
 			below, want string
 			exists      bool
@@ -65,7 +65,7 @@ func TestTombstonesAreCompacted(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s := openWithin(t, new(Memory))
 			scan := func() int {
-				return stepsOf(t, s, store.WithPrefix([]byte(prefix)), func(it *Iterator) {
+				return stepsOf(t, s, store.WithPrefix([]byte(prefix)), func(it *iterator) {
 					keys := 0
 					for it.Next() {
 						keys++
@@ -102,7 +102,7 @@ func TestTombstonesAreCompactedAgainAfterAStall(t *testing.T) {
 		s := mustOpen(t, "/fold", Options{FS: disk, Memory: new(Memory), Durability: None})
 		defer mustClose(t, s)
 		steps := func() int {
-			return stepsOf(t, s, store.WithPrefix([]byte("index")), func(it *Iterator) {
+			return stepsOf(t, s, store.WithPrefix([]byte("index")), func(it *iterator) {
 				for it.Next() {
 				}
 			})

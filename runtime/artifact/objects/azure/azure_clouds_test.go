@@ -12,9 +12,9 @@ import (
 	"github.com/Azure/azure-sdk-for-go/sdk/storage/azblob"
 
 	"github.com/typedfold/fold/internal/testkit/cloudtest"
+	"github.com/typedfold/fold/internal/testkit/objectstest"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/artifact/objects/azure"
-	"github.com/typedfold/fold/runtime/artifact/objects/objectstest"
 )
 
 func TestConformance(t *testing.T) {

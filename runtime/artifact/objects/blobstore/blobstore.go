@@ -25,21 +25,22 @@ import (
 // minPartSize is the least that S3 accepts.
 const minPartSize = 5 << 20
 
-// Defaults of Options. In a container with less than 1 GiB they are lower, down to two parts of 5 MiB.
+// Defaults of Options.
 const (
-	DefaultPartSize = 8 << 20
-	DefaultParallel = 8
+	defaultPartSize = 8 << 20
+	defaultParallel = 8
 )
 
-// Options configure a store. The zero value is ready to use.
+// Options configure a store. The zero value is ready to use. In a container with less than 1 GiB, the defaults are
+// lower, down to two parts of 5 MiB.
 type Options struct {
 	objects.Options
-	// PartSize is the size in bytes of an upload's parts. 0 means DefaultPartSize. Services limit
+	// PartSize is the size in bytes of an upload's parts. 0 means 8 MiB. Services limit
 	// the number of parts (S3 to 10,000), so a large objects.Sized reader gets larger parts. Other
 	// readers fail at that limit.
 	PartSize int
 	// Parallel is the number of parts uploaded concurrently, if the service supports it. 0 means
-	// DefaultParallel. An upload buffers up to PartSize × (Parallel + 2) bytes; enlarged parts
+	// 8. An upload buffers up to PartSize × (Parallel + 2) bytes; enlarged parts
 	// reduce the concurrency.
 	Parallel int
 }
@@ -69,10 +70,10 @@ func (o Options) WithDefaults() Options {
 
 func (o Options) within(memory budget.Bytes) Options {
 	if o.PartSize == 0 {
-		o.PartSize = max(memory.Scale(DefaultPartSize), minPartSize)
+		o.PartSize = max(memory.Scale(defaultPartSize), minPartSize)
 	}
 	if o.Parallel == 0 {
-		o.Parallel = max(memory.Scale(DefaultParallel), 2)
+		o.Parallel = max(memory.Scale(defaultParallel), 2)
 	}
 	return o
 }

@@ -15,9 +15,9 @@ import (
 	"gocloud.dev/blob"
 	"gocloud.dev/blob/memblob"
 
+	"github.com/typedfold/fold/internal/testkit/objectstest"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/artifact/objects/blobstore"
-	"github.com/typedfold/fold/runtime/artifact/objects/objectstest"
 )
 
 // errRaced is what the condition of a test's bucket answers.

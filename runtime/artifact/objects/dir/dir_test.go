@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit/objectstest"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/artifact/objects/dir"
-	"github.com/typedfold/fold/runtime/artifact/objects/objectstest"
 )
 
 func TestConformance(t *testing.T) {

@@ -10,9 +10,9 @@ import (
 	"testing"
 
 	"github.com/typedfold/fold/internal/testkit/cloudtest"
+	"github.com/typedfold/fold/internal/testkit/objectstest"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/artifact/objects/gcs"
-	"github.com/typedfold/fold/runtime/artifact/objects/objectstest"
 )
 
 func TestConformance(t *testing.T) {

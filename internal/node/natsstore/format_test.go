@@ -7,10 +7,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/typedfold/fold/internal/node/natsstore"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/artifact/objects"
-	"github.com/typedfold/fold/runtime/artifact/objects/natsstore"
 )
 
 func TestFormatOfObjects(t *testing.T) {

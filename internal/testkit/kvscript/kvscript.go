@@ -1,4 +1,5 @@
-package kvtest
+// Package kvscript has a kv.Watcher that returns scripted deliveries.
+package kvscript
 
 import (
 	"context"

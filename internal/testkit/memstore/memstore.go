@@ -1,5 +1,5 @@
-// Package mem implements objects.Store in memory, for tests and temporary data.
-package mem
+// Package memstore implements objects.Store in memory, for tests and temporary data.
+package memstore
 
 import (
 	"bytes"

@@ -1,4 +1,4 @@
-package mem_test
+package memstore_test
 
 import (
 	"context"
@@ -6,9 +6,9 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/typedfold/fold/internal/testkit/memstore"
+	"github.com/typedfold/fold/internal/testkit/objectstest"
 	"github.com/typedfold/fold/runtime/artifact/objects"
-	"github.com/typedfold/fold/runtime/artifact/objects/mem"
-	"github.com/typedfold/fold/runtime/artifact/objects/objectstest"
 )
 
 func TestConformance(t *testing.T) {
@@ -16,7 +16,7 @@ func TestConformance(t *testing.T) {
 	next := 0
 	objectstest.RunConformance(t, objectstest.Harness{
 		Place: func(t *testing.T) string {
-			s, err := mem.Open(objects.Options{})
+			s, err := memstore.Open(objects.Options{})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -1,4 +1,5 @@
-package kvtest
+// Package kvconform is the conformance suite of kv.Bucket. It runs on the simulated bucket and on real servers.
+package kvconform
 
 import (
 	"context"
@@ -61,9 +62,9 @@ type conformanceCase struct {
 
 func unsealed(c Capabilities) bool { return !c.Sealed }
 
-// RunConformance tests an implementation of kv.Bucket, and of kv.Batcher and kv.Fencer if it has them. It calls
+// Run tests an implementation of kv.Bucket, and of kv.Batcher and kv.Fencer if it has them. It calls
 // newTarget for each case.
-func RunConformance(t *testing.T, newTarget func(t *testing.T) Target) {
+func Run(t *testing.T, newTarget func(t *testing.T) Target) {
 	first := newTarget(t)
 	can := first.Can
 	ok := t.Run("Capabilities", func(t *testing.T) {

@@ -1,4 +1,4 @@
-package kvtest
+package kvconform
 
 import (
 	"context"

@@ -70,8 +70,8 @@ func (b *Builder) reachLog(ctx context.Context) bool {
 	if b.recovery.log != nil || b.store.Cursor().IsNone() {
 		return b.recovery.log != nil
 	}
-	if lazy, ok := b.bucket.(capability.Lazy); ok { // the question must not create a bucket that was lost
-		lazy.MustExist()
+	if lazy := capability.OfBucket(b.bucket).Lazy; lazy != nil {
+		lazy.MustExist() // the question must not create a bucket that was lost
 	}
 	if info, ok := badrow.Reach(ctx, b.bucket); ok {
 		b.recovery.log = &info

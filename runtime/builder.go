@@ -177,7 +177,7 @@ func (b *Builder) Start(ctx context.Context) (*Fold, error) {
 	if err := errors.Join(b.errs...); err != nil {
 		return nil, fmt.Errorf("start fold: %w", err)
 	}
-	if c, ok := b.bucket.(capability.Recreatable); ok { // before anything calls MustExist
+	if c := capability.OfBucket(b.bucket).Recreatable; c != nil { // before anything calls MustExist
 		b.createBucket = c.Creator()
 	}
 	b.warnOfWrappers()

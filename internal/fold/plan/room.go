@@ -12,12 +12,11 @@ import (
 // adaptToRoom reports whether smaller parts may fit a bucket or an account that has refused part as full, and changes
 // to those. The server needs room for all the messages in flight, before it removes those that they replace.
 func (w *writer) adaptToRoom(ctx context.Context, part []*Change, err error) bool {
-	b, ok := w.bucket.(bulk.Bucket)
-	if !ok || len(part) == 1 {
+	if w.has.Bulk == nil || len(part) == 1 {
 		return false
 	}
-	accountFull := b.Bulk().IsAccountFull(err)
-	if !accountFull && !b.Bulk().IsFull(err) {
+	accountFull := w.has.Bulk.IsAccountFull(err)
+	if !accountFull && !w.has.Bulk.IsFull(err) {
 		return false
 	}
 	if w.Atomic { // if it can't fit in any way, it is better to write nothing
@@ -25,10 +24,10 @@ func (w *writer) adaptToRoom(ctx context.Context, part []*Change, err error) boo
 		for _, c := range part {
 			prefix = commonPrefix(prefix, c.Key)
 		}
-		room, err := b.Bulk().Room(ctx, prefix)
+		room, err := w.has.Bulk.Room(ctx, prefix)
 		inAccount := int64(math.MaxInt64 / 2) // fitsSingly may add to it
 		if err == nil && accountFull {
-			inAccount, err = b.Bulk().AccountRoom(ctx)
+			inAccount, err = w.has.Bulk.AccountRoom(ctx)
 		}
 		if err != nil || !fitsSingly(room, inAccount, part) {
 			return false

@@ -28,6 +28,7 @@ type Follower struct {
 	Receipts settle.Receipts
 
 	cfg       Config
+	logHas    capability.Bucket
 	repairer  Repairer // nil without repairs
 	storePath string   // where a permit may be; "" if none applies
 	inbox     chan event
@@ -111,6 +112,7 @@ func New(cfg Config) *Follower {
 	}
 	f := &Follower{
 		cfg:        cfg,
+		logHas:     capability.OfBucket(cfg.Watcher),
 		inbox:      make(chan event, 16),
 		noWait:     make(chan struct{}),
 		quit:       make(chan struct{}),
@@ -143,8 +145,9 @@ func New(cfg Config) *Follower {
 	if f.draft.Resumed {
 		f.published.start.Stage = start.CatchingUp
 	}
-	if b, ok := cfg.Watcher.(capability.Lazy); ok && (!f.draft.Cursor.IsNone() || f.log.getIdentity().CreatedUnixNano != 0) {
-		b.MustExist()
+	hasFollowed := !f.draft.Cursor.IsNone() || f.log.getIdentity().CreatedUnixNano != 0
+	if f.logHas.Lazy != nil && hasFollowed {
+		f.logHas.Lazy.MustExist()
 	}
 	if cfg.NewRepairer != nil {
 		f.repairer = cfg.NewRepairer(injector{f: f})

@@ -97,8 +97,8 @@ func (f *Follower) MissingRow(
 // findFates sets the fate of each key of fates for which the log has a message. A restore that wrote after the
 // permit's revision may still be running, so it says nothing about the rows that it has not written.
 func (f *Follower) findFates(ctx context.Context, fates map[string]rowFate, permitted uint64) (listed uint64, _ error) {
-	log, canList := f.cfg.Watcher.(kv.Reader)
-	if !canList {
+	log := f.logHas.Reader
+	if log == nil {
 		return 0, kv.ErrUnsupported
 	}
 	var lastReceived int64

@@ -8,7 +8,6 @@ import (
 	"github.com/typedfold/fold/internal/follow/machine"
 	"github.com/typedfold/fold/internal/kv/eviction"
 	"github.com/typedfold/fold/internal/kv/trim"
-	"github.com/typedfold/fold/internal/store/capability"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/sys/jitter"
 	"github.com/typedfold/fold/internal/sys/pace"
@@ -209,9 +208,9 @@ const maxReservedReads = 2 * protocol.FenceKeys
 // onlyReservedChanged reports whether the log has removed nothing but the library's own messages since the quiet reading. That
 // holds if it has as many other messages as then, and neither it nor the fold has a newer one.
 func (d *purgeDetector) onlyReservedChanged(now kv.LogInfo) bool {
-	log, ok := d.f.cfg.Watcher.(capability.Seeker)
-	then := d.quiet
-	if !ok || !now.Created.Equal(then.Created) || now.Last < then.Last || now.Messages-now.Reserved != then.Messages-then.Reserved {
+	log, then := d.f.logHas.Seeker, d.quiet
+	isSameLog := now.Created.Equal(then.Created) && now.Last >= then.Last
+	if log == nil || !isSameLog || now.Messages-now.Reserved != then.Messages-then.Reserved {
 		return false
 	}
 	if d.f.newestRow.Load() > then.Last { // it may have been purged since

@@ -53,7 +53,7 @@ func (f *Follower) adoptsInMemory() bool {
 // A mirror must also have caught up, or the fold would take a part of the rows for all of them.
 func (f *Follower) isRefilled(info kv.LogInfo) bool {
 	s, end := &f.refill, logEnd{info.Created.UnixNano(), info.LastTime.UnixNano(), info.Last}
-	log, canList := f.cfg.Watcher.(kv.Reader)
+	log := f.logHas.Reader
 
 	switch {
 	case info.Messages <= info.Reserved, info.Mirror && !s.hasCopied(info, end):
@@ -62,7 +62,7 @@ func (f *Follower) isRefilled(info kv.LogInfo) bool {
 		return s.found
 	case time.Now().Before(s.next):
 		return false
-	case !canList || !f.mayHaveLastingRow():
+	case log == nil || !f.mayHaveLastingRow():
 		return true
 	}
 	found, listed, err := f.findLastingRow(log)

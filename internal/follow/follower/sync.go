@@ -36,8 +36,8 @@ type syncRound struct {
 // Sync blocks until the settled revision covers every write that was acknowledged before the call. It fails like
 // WaitSettled, with the next denial of a watch, or with the error of reading the head or of the start's audit.
 func (f *Follower) Sync(ctx context.Context) error {
-	log, ok := f.cfg.Watcher.(kv.Syncer)
-	if !ok {
+	log := f.logHas.Syncer
+	if log == nil {
 		return &kv.UnsupportedError{Op: "read the head", Setting: "kv.Syncer", Detail: fmt.Sprintf("a %T does not implement it", f.cfg.Watcher),
 			Advice: "use a bucket of package natskv or kvtest, or pass Head on to one"}
 	}

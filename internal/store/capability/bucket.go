@@ -10,6 +10,34 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
+// Bucket has the capabilities of a bucket or a stream. Each is nil if the log lacks it.
+type Bucket struct {
+	Reader      kv.Reader
+	Syncer      kv.Syncer
+	Batcher     kv.Batcher
+	Fencer      kv.Fencer
+	Seeker      Seeker
+	Lazy        Lazy
+	Recreatable Recreatable
+	// Bulk is set for a bucket in NATS.
+	Bulk bulk.Log
+}
+
+// OfBucket returns the capabilities of a log, which may be nil. It sends no request.
+func OfBucket(log kv.Watcher) (has Bucket) {
+	has.Reader, _ = log.(kv.Reader)
+	has.Syncer, _ = log.(kv.Syncer)
+	has.Batcher, _ = log.(kv.Batcher)
+	has.Fencer, _ = log.(kv.Fencer)
+	has.Seeker, _ = log.(Seeker)
+	has.Lazy, _ = log.(Lazy)
+	has.Recreatable, _ = log.(Recreatable)
+	if b, ok := log.(bulk.Bucket); ok {
+		has.Bulk = b.Bulk()
+	}
+	return has
+}
+
 // Named is a log that has a name. Every kv.Bucket is one, but a kv.Watcher need not be.
 type Named interface{ Name() string }
 

@@ -143,6 +143,19 @@ func TestAnEvictedRowKeepsItsUniqueValue(t *testing.T) {
 	})
 }
 
+// The bucket accepts a Create of a row whose TTL has ended, although the node still serves that row.
+func TestACreateOfARowBeyondItsTTLIsChecked(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		log := kvtest.NewLog(kvtest.Options{Bucket: "leases", Limits: kvtest.Limits{AllowTTL: true}})
+		db, ctx := foldtest.Open(t, matched.Leases, onBucket(log)), t.Context()
+		testkit.Value(db.With(fold.WithTTL(time.Second)).Seat.Put(ctx, &matchedv1.Seat{Name: "a", Holder: "ann"}))
+		testkit.Value(db.Tables.Seat.Put(ctx, &matchedv1.Seat{Name: "b", Holder: "bob"}))
+		time.Sleep(time.Hour)
+
+		wantDuplicate(t, "Create", errorOf(db.Tables.Seat.Create(ctx, &matchedv1.Seat{Name: "a", Holder: "bob"})))
+	})
+}
+
 // readCounter counts the reads of single keys.
 type readCounter struct {
 	*kvtest.Log

@@ -216,8 +216,12 @@ func TestAppliedResumesALostWatch(t *testing.T) {
 	withAndWithoutStore(t, func(t *testing.T, c runtime.WatchConfig) {
 		s := kvscript.NewScript(kv.LogInfo{},
 			kvscript.Opening{Err: errors.New("no responders")},
-			kvscript.Opening{Info: kv.LogInfo{Last: 2}, End: kv.ErrWatchLost, Turns: []kvscript.Turn{kvscript.Deliver(put(1, "a", "1"), put(2, "b", "2"))}},
-			kvscript.Opening{Info: kv.LogInfo{Last: 3}, Turns: []kvscript.Turn{kvscript.Deliver(put(2, "b", "2"), put(3, "c", "3"))}},
+			kvscript.Opening{Info: kv.LogInfo{Last: 2}, End: kv.ErrWatchLost, Turns: []kvscript.Turn{
+				kvscript.Deliver(put(1, "a", "1"), put(2, "b", "2")),
+			}},
+			kvscript.Opening{Info: kv.LogInfo{Last: 3}, Turns: []kvscript.Turn{
+				kvscript.Deliver(put(2, "b", "2"), put(3, "c", "3")),
+			}},
 		)
 		c.Watcher = s
 		a := apply(c, nil)

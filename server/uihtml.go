@@ -97,7 +97,8 @@ func (v *view) tailCells(s streamView) g.Group {
 	} else if s.Leader != "" {
 		leader = ui.Code(s.Leader)
 	}
-	return g.Group{ui.Td(human.Count(s.Tail.SeqNum), ui.Num), h.Td(token), h.Td(ui.WideNum, last), h.Td(ui.Wide, leader)}
+	records := ui.Td(human.Count(s.Tail.SeqNum), ui.Num)
+	return g.Group{records, h.Td(token), h.Td(ui.WideNum, last), h.Td(ui.Wide, leader)}
 }
 
 func (v *view) sessionList() g.Node {

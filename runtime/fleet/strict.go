@@ -12,8 +12,8 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// This file keeps the lease of a strict node, which internal/kv/settle/settle.go explains. A wait asks only the nodes in the
-// roster. Take a node that is cut off from NATS:
+// This file keeps the lease of a strict node, which internal/kv/settle/settle.go explains. A wait asks only the nodes
+// in the roster. Take a node that is cut off from NATS:
 //
 //	revision 40   a = 1   ◄ the node's cursor; its heartbeats stop, and its entry is removed from the roster
 //	revision 41   a = 2   a wait for this write succeeds without the node

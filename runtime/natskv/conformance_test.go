@@ -17,7 +17,8 @@ import (
 func TestConformance(t *testing.T) {
 	t.Parallel()
 	kvconform.Run(t, func(t *testing.T) kvconform.Target {
-		return target(t, natskv.BucketConfig{MarkerTTL: time.Minute}, kvconform.Capabilities{TTL: true, AgeOut: true, PurgeMarkers: true})
+		can := kvconform.Capabilities{TTL: true, AgeOut: true, PurgeMarkers: true}
+		return target(t, natskv.BucketConfig{MarkerTTL: time.Minute}, can)
 	})
 }
 

@@ -149,6 +149,7 @@ func nextHonoursContext(s *suite) {
 	s.put("a", "1")
 	r := s.open(kv.OpenRequest{})
 	r.to(1)
+	// Real time: nothing more is written, so the deadline ends the call however late it starts.
 	ctx, cancel := context.WithTimeout(s.ctx, 20*time.Millisecond)
 	defer cancel()
 	_, err := s.boundedNext(ctx, r.w, kv.Delivery{}, 10, 1<<20)

@@ -13,6 +13,7 @@ var evictionFlag = regexp.MustCompile(`\.Evicts(CurrentValues|Inside|ByLimit)\b|
 // readsEvictionFlags lists what may: their owner, the code that sets them, and examples, which can't import the owner.
 var readsEvictionFlags = []string{
 	"internal/kv/eviction", "runtime/kv", "internal/nats/kvstream/retention.go", "internal/proof", "examples",
+	"internal/testkit/kvconform",
 }
 
 func TestEvictionHasOneOwner(t *testing.T) {

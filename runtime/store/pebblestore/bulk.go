@@ -17,9 +17,9 @@ import (
 	"github.com/typedfold/fold/runtime/store"
 )
 
-// defaultBulkMinUpdates is the default size from which a Bulk batch is ingested as an sstable. With this default, a smaller
-// Bulk batch is ingested too if it would take 1 MiB of a memtable. Each sstable costs several syncs and deepens level 0, so
-// a load should have a few dozen such batches, or batches of at least this size.
+// defaultBulkMinUpdates is the default size from which a Bulk batch is ingested as an sstable. With this default,
+// a smaller Bulk batch is ingested too if it would take 1 MiB of a memtable. Each sstable costs several syncs and
+// deepens level 0, so a load should have a few dozen such batches, or batches of at least this size.
 const defaultBulkMinUpdates = 32_000
 
 const (

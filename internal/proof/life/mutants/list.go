@@ -178,7 +178,8 @@ var All = []Mutant{
 	},
 	{
 		Name: "lease", Guarantee: "Lead and Elect", Fault: "a candidate takes over after half of the TTL",
-		File: "internal/kv/elect/elect.go", At: "vacant, held := ", Then: "vacant = vacant || c.Lease && time.Duration(c.silence.For) > ttl/2",
+		File: "internal/kv/elect/elect.go", At: "vacant, held := ",
+		Then:  "vacant = vacant || c.Lease && time.Duration(c.silence.For) > ttl/2",
 		Event: "silence a leader", Check: "a silent leader's context ends before another wins",
 	},
 	{

@@ -8,8 +8,8 @@ import (
 )
 
 // The shared-batch model has three callers of one process, each of which withdraws a coin if there is one. Another writer
-// deposits or withdraws. Their rounds are those of internal/fold/projection: a batch misses, is refused, loses its reply or
-// arrives late, and a caller stops waiting. The projection model covers the rows; here they only lag.
+// deposits or withdraws. Their rounds are those of internal/fold/projection: a batch misses, is refused, loses its
+// reply or arrives late, and a caller stops waiting. The projection model covers the rows; here they only lag.
 
 const sbCallers = 3
 

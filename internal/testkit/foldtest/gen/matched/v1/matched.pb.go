@@ -214,6 +214,59 @@ func (x *Lease) GetDomain() string {
 	return ""
 }
 
+// Seat is served beyond its TTL.
+type Seat struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Holder        string                 `protobuf:"bytes,2,opt,name=holder,proto3" json:"holder,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Seat) Reset() {
+	*x = Seat{}
+	mi := &file_matched_v1_matched_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Seat) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Seat) ProtoMessage() {}
+
+func (x *Seat) ProtoReflect() protoreflect.Message {
+	mi := &file_matched_v1_matched_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Seat.ProtoReflect.Descriptor instead.
+func (*Seat) Descriptor() ([]byte, []int) {
+	return file_matched_v1_matched_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *Seat) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Seat) GetHolder() string {
+	if x != nil {
+		return x.Holder
+	}
+	return ""
+}
+
 var File_matched_v1_matched_proto protoreflect.FileDescriptor
 
 const file_matched_v1_matched_proto_rawDesc = "" +
@@ -243,7 +296,12 @@ const file_matched_v1_matched_proto_rawDesc = "" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x16\n" +
 	"\x06domain\x18\x02 \x01(\tR\x06domain:@\xca\xc8\xf2\xb7\f:\n" +
 	"\x17lease.{tenant}.{domain}\x1a\x06leases(\x022\x15\n" +
-	"\tby_domain\x12\x06domain\x18\x01BZ\xca\xc8\xf2\xb7\f\x06\n" +
+	"\tby_domain\x12\x06domain\x18\x01\"h\n" +
+	"\x04Seat\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
+	"\x06holder\x18\x02 \x01(\tR\x06holder:4\xca\xc8\xf2\xb7\f.\n" +
+	"\vseat.{name}\x1a\x06leases2\x15\n" +
+	"\tby_holder\x12\x06holder\x18\x01h\x01BZ\xca\xc8\xf2\xb7\f\x06\n" +
 	"\x04testZLgithub.com/typedfold/fold/internal/testkit/foldtest/gen/matched/v1;matchedv1b\x06proto3"
 
 var (
@@ -258,11 +316,12 @@ func file_matched_v1_matched_proto_rawDescGZIP() []byte {
 	return file_matched_v1_matched_proto_rawDescData
 }
 
-var file_matched_v1_matched_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
+var file_matched_v1_matched_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
 var file_matched_v1_matched_proto_goTypes = []any{
 	(*Rule)(nil),  // 0: matched.v1.Rule
 	(*Site)(nil),  // 1: matched.v1.Site
 	(*Lease)(nil), // 2: matched.v1.Lease
+	(*Seat)(nil),  // 3: matched.v1.Seat
 }
 var file_matched_v1_matched_proto_depIdxs = []int32{
 	0, // [0:0] is the sub-list for method output_type
@@ -284,7 +343,7 @@ func file_matched_v1_matched_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_matched_v1_matched_proto_rawDesc), len(file_matched_v1_matched_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   3,
+			NumMessages:   4,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -6,6 +6,7 @@
 //
 // The tables are:
 //   - db.Tables.Lease, with the methods of [LeaseTable] and [LeaseWriter]
+//   - db.Tables.Seat, with the methods of [SeatTable] and [SeatWriter]
 //
 // Package matchedv1fold has tables of bucket "test". Open them with [Test]:
 //
@@ -22,6 +23,7 @@ import runtime "github.com/typedfold/fold/runtime"
 var Leases = runtime.NewSchema("leases", func(b *runtime.Binder) LeasesTables {
 	return LeasesTables{
 		Lease: LeaseReadWriter{LeaseTable{runtime.BindTable(b, LeaseDesc)}, LeaseWriter{runtime.BindWriter(b, LeaseDesc)}},
+		Seat:  SeatReadWriter{SeatTable{runtime.BindTable(b, SeatDesc)}, SeatWriter{runtime.BindWriter(b, SeatDesc)}},
 	}
 })
 
@@ -29,6 +31,7 @@ type (
 	// LeasesTables are the tables of bucket "leases".
 	LeasesTables struct {
 		Lease LeaseReadWriter
+		Seat  SeatReadWriter
 	}
 	// LeaseReadWriter reads this node's rows and writes to the bucket.
 	// A write returns once reads on this node see it.
@@ -39,6 +42,16 @@ type (
 	LeaseReadWriter struct {
 		LeaseTable
 		LeaseWriter
+	}
+	// SeatReadWriter reads this node's rows and writes to the bucket.
+	// A write returns once reads on this node see it.
+	// It has the methods of [SeatTable] and [SeatWriter]. To get one:
+	//
+	//	db, err := fold.Open(ctx, nc, dir, matchedv1fold.Leases)
+	//	table := db.Tables.Seat
+	SeatReadWriter struct {
+		SeatTable
+		SeatWriter
 	}
 )
 

@@ -127,6 +127,44 @@ type (
 	// UnimplementedLeaseHooks implements LeaseHooks with methods that do nothing. Avoid embedding it:
 	// it hides a missing or misspelt method from the compiler. Without LoadLease, a restart skips the stored rows.
 	UnimplementedLeaseHooks struct{}
+	// SeatKey is the key "seat.{name}" in bucket "leases".
+	SeatKey struct{ Name string }
+	// SeatTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "leases" to fold.Open, and use Tables.Seat of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
+	// Seat is served beyond its TTL.
+	SeatTable struct {
+		*runtime.Table[SeatKey, *matchedv1.Seat]
+	}
+	// SeatWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Seat has its methods, and a write returns once reads on this node see it.
+	SeatWriter struct {
+		*runtime.Writer[SeatKey, *matchedv1.Seat]
+	}
+	// SeatRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	SeatRow = runtime.Row[SeatKey, *matchedv1.Seat]
+	// SeatRows yields each SeatRow with an error, which you must check.
+	SeatRows = runtime.Rows[SeatKey, *matchedv1.Seat]
+	// SeatEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with SeatDesc. There, a nil New means the row is gone.
+	SeatEvent = runtime.Event[SeatKey, *matchedv1.Seat]
+	// SeatRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
+	SeatRev = runtime.Rev[SeatKey]
+	// SeatPrefix selects rows by the first parts of their keys; see SeatAll.
+	SeatPrefix = runtime.Prefix[SeatKey]
+	// SeatOption configures the table for a program that uses package runtime directly.
+	SeatOption = runtime.TableOption
+	// SeatHooks is for WithSeatHooks; see also fold.Follow. Implement both methods, or use SeatHookFuncs.
+	SeatHooks interface {
+		LoadSeat(context.Context, SeatRows) error     // the rows on disk, before the first apply; it can't reject one
+		ApplySeat(context.Context, []SeatEvent) error // the changes, in revision order, before they are committed
+	}
+	// SeatHookFuncs implements SeatHooks with two functions. Either may be nil.
+	SeatHookFuncs runtime.Hooks[SeatKey, *matchedv1.Seat]
+	// UnimplementedSeatHooks implements SeatHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadSeat, a restart skips the stored rows.
+	UnimplementedSeatHooks struct{}
 )
 
 // RuleDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
@@ -141,6 +179,9 @@ var SiteDesc = runtime.FillDescOf(ParseSiteKey, SiteKeyOf, func(m *matchedv1.Sit
 var LeaseDesc = runtime.FillDescOf(ParseLeaseKey, LeaseKeyOf, func(m *matchedv1.Lease, k LeaseKey) error {
 	return runtime.FillKey(m).Set(k.Tenant, 1).Set(k.Domain, 2).End()
 })
+
+// SeatDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
+var SeatDesc = runtime.DescOf(ParseSeatKey, SeatKeyOf)
 
 // AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k RuleKey) AppendKey(dst []byte) ([]byte, error) {
@@ -727,5 +768,181 @@ func (h LeaseHookFuncs) LoadLease(ctx context.Context, rows LeaseRows) error {
 
 // ApplyLease calls h.Apply, unless that is nil.
 func (h LeaseHookFuncs) ApplyLease(ctx context.Context, events []LeaseEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
+func (k SeatKey) AppendKey(dst []byte) ([]byte, error) {
+	return runtime.WriteKey(dst, "seat").ESC(k.Name).End()
+}
+
+// String returns the NATS key.
+func (k SeatKey) String() string { return runtime.KeyString(k) }
+
+// ParseSeatKey parses a NATS key of the table.
+func ParseSeatKey(key string) (SeatKey, error) {
+	r := runtime.ReadKey(key, "seat")
+	return runtime.ParsedKey(&r, SeatKey{Name: r.ESC("name")})
+}
+
+// SeatKeyOf returns the key of a row.
+func SeatKeyOf(m *matchedv1.Seat) (SeatKey, error) {
+	return SeatKey{Name: m.GetName()}, nil
+}
+
+// SeatAll selects every row of the table.
+func SeatAll() SeatPrefix { return runtime.PrefixOf(SeatKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t SeatTable) Get(ctx context.Context, key SeatKey) (*matchedv1.Seat, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t SeatTable) GetRow(ctx context.Context, key SeatKey) (SeatRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
+// Peek panics without the option fold.Resident(SeatDesc), and on a table from At.
+func (t SeatTable) Peek(key SeatKey) (*matchedv1.Seat, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as SeatAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
+func (t SeatTable) List(ctx context.Context, prefix SeatPrefix, opts ...runtime.ReadOption) iter.Seq2[SeatRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t SeatTable) PeekAll(prefix SeatPrefix) iter.Seq2[SeatKey, *matchedv1.Seat] {
+	return t.Table.PeekAll(prefix)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t SeatTable) Range(ctx context.Context, from runtime.Bound[SeatKey], to runtime.Bound[SeatKey], opts ...runtime.ReadOption) iter.Seq2[SeatRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t SeatTable) Count(ctx context.Context, prefix SeatPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t SeatTable) Watch(ctx context.Context, prefixes []SeatPrefix, opts ...runtime.WatchOption) iter.Seq2[SeatEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t SeatTable) Reconcile(ctx context.Context, f func(ctx context.Context, key SeatKey, row *matchedv1.Seat) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t SeatTable) At(s *runtime.Snapshot) SeatTable { return SeatTable{t.Table.At(s)} }
+
+// GetByHolder returns the row with this holder, or a *fold.NotUniqueError if there are several.
+func (t SeatTable) GetByHolder(ctx context.Context, holder string) (SeatRow, bool, error) {
+	return runtime.GetIndex[SeatKey, *matchedv1.Seat](ctx, t.Table, "by_holder", runtime.NewIndexKey(runtime.AppendESC(nil, holder), nil))
+}
+
+// PeekByHolder returns the row of GetByHolder from memory, as Peek does. It returns false if there are several.
+func (t SeatTable) PeekByHolder(holder string) (*matchedv1.Seat, bool) {
+	m, ok := runtime.PeekUnique(t.Table, "by_holder", runtime.NewIndexKey(runtime.AppendESC(make([]byte, 0, 256), holder), nil)).(*matchedv1.Seat)
+	return m, ok
+}
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w SeatWriter) Put(ctx context.Context, row *matchedv1.Seat) (SeatRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w SeatWriter) Create(ctx context.Context, row *matchedv1.Seat) (SeatRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w SeatWriter) Update(ctx context.Context, row *matchedv1.Seat, rev SeatRev) (SeatRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
+func (w SeatWriter) Mutate(ctx context.Context, key SeatKey, f func(row *matchedv1.Seat, exists bool) (*matchedv1.Seat, error)) (SeatRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
+func (w SeatWriter) Delete(ctx context.Context, key SeatKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w SeatWriter) PutIn(batch *runtime.Batch, row *matchedv1.Seat) { w.Writer.PutIn(batch, row) }
+
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w SeatWriter) CreateIn(batch *runtime.Batch, row *matchedv1.Seat) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w SeatWriter) UpdateIn(batch *runtime.Batch, row *matchedv1.Seat, rev SeatRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w SeatWriter) DeleteIn(batch *runtime.Batch, key SeatKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w SeatWriter) Plan(ctx context.Context, rows []*matchedv1.Seat, prune ...SeatPrefix) (*runtime.Plan[SeatKey, *matchedv1.Seat], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterSeat adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterSeat(b *runtime.Builder, opts ...SeatOption) (SeatTable, error) {
+	t, err := runtime.Register(b, SeatDesc, opts...)
+	return SeatTable{t}, err
+}
+
+// NewSeatWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewSeatWriter(b runtime.Bucket, opts ...runtime.WriterOption) SeatWriter {
+	return SeatWriter{runtime.NewWriter(b, SeatDesc, opts...)}
+}
+
+// ParseSeat parses one entry of the bucket. It needs no running node.
+func ParseSeat(r runtime.RawEntry) (SeatEvent, *runtime.Rejection) { return SeatDesc.Parse(r) }
+
+// WithSeatHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
+func WithSeatHooks(h SeatHooks) SeatOption {
+	return runtime.HooksOf[SeatHookFuncs](h, SeatHooks.LoadSeat, SeatHooks.ApplySeat)
+}
+
+// LoadSeat does nothing.
+func (UnimplementedSeatHooks) LoadSeat(context.Context, SeatRows) error { return nil }
+
+// ApplySeat does nothing.
+func (UnimplementedSeatHooks) ApplySeat(context.Context, []SeatEvent) error { return nil }
+
+// LoadSeat calls h.Load, unless that is nil.
+func (h SeatHookFuncs) LoadSeat(ctx context.Context, rows SeatRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplySeat calls h.Apply, unless that is nil.
+func (h SeatHookFuncs) ApplySeat(ctx context.Context, events []SeatEvent) error {
 	return runtime.CallHook(ctx, h.Apply, events)
 }

@@ -4,6 +4,8 @@ package typo
 import (
 	"cmp"
 	"strings"
+
+	"github.com/hbollon/go-edlib"
 )
 
 // minPart is the length from which a word is taken for a part of a longer name, as desc is for describe.
@@ -34,7 +36,8 @@ func fewestEdits(word string, names []string) (closest string, edits int) {
 		if longer-shorter > limit { // this also bounds the work for a long word
 			continue
 		}
-		if d := editDistance(word, strings.ToLower(name)); d <= limit && (closest == "" || d < edits) {
+		d := edlib.OSADamerauLevenshteinDistance(word, strings.ToLower(name)) // a swap of neighbours is one edit
+		if d <= limit && (closest == "" || d < edits) {
 			closest, edits = name, d
 		}
 	}
@@ -55,29 +58,4 @@ func only(names []string, matches func(name string) bool) (found string) {
 		found = name
 	}
 	return found
-}
-
-// editDistance counts insertions, deletions, substitutions and swaps of neighbours.
-func editDistance(a, b string) int {
-	rows := make([][]int, len(a)+1)
-	for i := range rows {
-		rows[i] = make([]int, len(b)+1)
-		rows[i][0] = i
-	}
-	for j := range rows[0] {
-		rows[0][j] = j
-	}
-	for i := 1; i <= len(a); i++ {
-		for j := 1; j <= len(b); j++ {
-			cost := 1
-			if a[i-1] == b[j-1] {
-				cost = 0
-			}
-			rows[i][j] = min(rows[i-1][j]+1, rows[i][j-1]+1, rows[i-1][j-1]+cost)
-			if i > 1 && j > 1 && a[i-1] == b[j-2] && a[i-2] == b[j-1] {
-				rows[i][j] = min(rows[i][j], rows[i-2][j-2]+1)
-			}
-		}
-	}
-	return rows[len(a)][len(b)]
 }

@@ -7,7 +7,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/typedfold/fold/internal/follow/follower"
+	"github.com/typedfold/fold/internal/follow/core"
 	"github.com/typedfold/fold/internal/nats/natsdial"
 	"github.com/typedfold/fold/internal/sys/pace"
 	"github.com/typedfold/fold/internal/sys/task"
@@ -30,15 +30,15 @@ func prolong(nc *nats.Conn, log *slog.Logger) {
 // reportClosed fails the node's probes once its connection is closed, and a restart would get another. Until then, a
 // restart would only end the node's reads.
 func reportClosed(nc *nats.Conn, f *runtime.Fold) {
-	g := task.Of(f)
+	g := core.Tasks(f)
 	check := func(context.Context) (task.Next, error) {
-		if follower.Of(f).Status().WatchErr == nil && f.Err() == nil {
+		if core.Follower(f).Status().WatchErr == nil && f.Err() == nil {
 			return task.Next{Rest: closedEvery}, nil
 		}
 		if natsdial.Status(nc) != nats.CLOSED || !natsdial.Reachable(nc) {
 			return task.Next{At: time.Now().Add(pace.Jitter(closedEvery)), Rest: closedEvery / 2}, nil
 		}
-		follower.Of(f).NoteConnectionClosed()
+		core.Follower(f).NoteConnectionClosed()
 		return task.Next{Done: true}, nil
 	}
 	// The delay spares a program that closes its connection just before the node.

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/typedfold/fold"
-	"github.com/typedfold/fold/internal/follow/follower"
+	"github.com/typedfold/fold/internal/follow/core"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -17,7 +17,7 @@ func PutRaw[T any](t testing.TB, db *fold.DB[T], key string, value []byte) {
 
 func putRaw(t testing.TB, n *fold.Node, key string, value []byte) {
 	t.Helper()
-	bucket, ok := follower.Of(n).Log().(kv.Writer)
+	bucket, ok := core.Follower(n).Log().(kv.Writer)
 	if !ok {
 		t.Fatalf("put %s: the DB follows no bucket", key)
 	}

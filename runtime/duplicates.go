@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/typedfold/fold/internal/follow/core"
 	"github.com/typedfold/fold/internal/row/index"
 	"github.com/typedfold/fold/internal/sys/task"
 	"github.com/typedfold/fold/runtime/store"
@@ -87,7 +88,7 @@ func (all duplicateSearches) addTo(out *Status) {
 
 // keepFindingDuplicates runs the searches until Close.
 func (f *Fold) keepFindingDuplicates() {
-	g := task.Of(f)
+	g := core.Tasks(f)
 	for _, s := range f.sink.duplicates {
 		g.Add(task.Task{
 			Name:  "find duplicates",

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/typedfold/fold/internal/follow/core"
 	"github.com/typedfold/fold/internal/follow/follower"
 	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/internal/row/secret"
@@ -157,7 +158,8 @@ func (k *erasingSink) stage(t *table, b *follower.Batch, firstTo uint64) {
 
 // keepErasing erases purged values until Close, even if the fold stops.
 func (f *Fold) keepErasing() {
-	erase.Worker{Store: f.store, Queue: capability.Of(f.store).Erasures, Leftovers: f.removeLeftovers}.AddTo(task.Of(f))
+	worker := erase.Worker{Store: f.store, Queue: capability.Of(f.store).Erasures, Leftovers: f.removeLeftovers}
+	worker.AddTo(core.Tasks(f))
 }
 
 // eraseDuringWatch is keepErasing for WatchApplied. s may be nil.

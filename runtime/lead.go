@@ -10,12 +10,12 @@ import (
 
 	"github.com/typedfold/fold/internal/fold/owners"
 	"github.com/typedfold/fold/internal/follow/condition"
+	"github.com/typedfold/fold/internal/follow/core"
 	"github.com/typedfold/fold/internal/follow/follower"
 	"github.com/typedfold/fold/internal/follow/machine"
 	"github.com/typedfold/fold/internal/kv/bucket"
 	"github.com/typedfold/fold/internal/kv/elect"
 	"github.com/typedfold/fold/internal/sys/backoff"
-	"github.com/typedfold/fold/internal/sys/task"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -78,7 +78,7 @@ func (f *Fold) newCandidate(name string, ttl time.Duration) *candidate {
 	c := &candidate{f: f}
 	c.Candidate = owners.Candidate{
 		Name: name, TTL: ttl, Cursor: func() uint64 { return f.follower.Status().Cursor.Revision() }, Applied: c.applied,
-		Tasks: task.Of(f), Role: f.roles.Campaign(name), Log: f.sink.log,
+		Tasks: core.Tasks(f), Role: f.roles.Campaign(name), Log: f.sink.log,
 	}
 	if name != "" {
 		c.Log = c.Log.With("election", name)

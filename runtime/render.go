@@ -10,11 +10,11 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/typedfold/fold/internal/follow/core"
 	"github.com/typedfold/fold/internal/follow/follower"
 	"github.com/typedfold/fold/internal/kv/settle"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/sys/failure"
-	"github.com/typedfold/fold/internal/sys/task"
 )
 
 const (
@@ -109,7 +109,7 @@ func (r *renderer) run(ctx context.Context) error {
 			f.sink.renderers.remove(r)
 		}
 	}()
-	report := task.Of(f).Failures.Reporter(failure.Render)
+	report := core.Tasks(f).Failures.Reporter(failure.Render)
 	defer report.Close()
 
 	r.held.Replaces = f.sink.renderers.ranBefore
@@ -197,7 +197,7 @@ func (r *renderer) snapshot(ctx context.Context) (*Snapshot, error) {
 
 // reportIfStuck reports err as a failure from renderStuckAfter on, until end is called.
 func (r *renderer) reportIfStuck(err error) (end func()) {
-	report := task.Of(r.fold).Failures.Reporter(failure.Render)
+	report := core.Tasks(r.fold).Failures.Reporter(failure.Render)
 	timer := time.AfterFunc(renderStuckAfter, func() {
 		report.Report(fmt.Errorf("%w for over %v", err, renderStuckAfter))
 	})

@@ -15,9 +15,9 @@ import (
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 	"github.com/typedfold/fold/internal/fold/owners"
 	"github.com/typedfold/fold/internal/follow/condition"
+	"github.com/typedfold/fold/internal/follow/core"
 	"github.com/typedfold/fold/internal/follow/follower"
 	"github.com/typedfold/fold/internal/sys/outage"
-	"github.com/typedfold/fold/internal/sys/task"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -263,7 +263,8 @@ func (f *Fold) findOwned() error {
 	slices.Sort(names)
 	id, fence := sha256.Sum256([]byte(strings.Join(names, "\n"))), new(fencing)
 	f.owned = &owners.Tables{
-		Bucket: b, Scope: scope, ID: fmt.Sprintf("%x", id[:6]), Log: f.sink.log, Tasks: task.Of(f), Roles: &f.roles, Local: localRows{f},
+		Bucket: b, Scope: scope, ID: fmt.Sprintf("%x", id[:6]), Log: f.sink.log,
+		Tasks: core.Tasks(f), Roles: &f.roles, Local: localRows{f},
 		OwnerOf: func(u *kv.Update) string { return ownerOf(tables, u) },
 		SameRow: func(a, b *kv.Update) bool { return sameOwnedRow(tables, a, b) },
 		Delete: func(ctx context.Context, key string, o kv.DeleteOptions) (kv.Version, error) {

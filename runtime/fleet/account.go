@@ -11,6 +11,7 @@ import (
 
 	"github.com/typedfold/fold/internal/fold/restore"
 	"github.com/typedfold/fold/internal/fold/shares"
+	"github.com/typedfold/fold/internal/follow/core"
 	"github.com/typedfold/fold/internal/follow/follower"
 	"github.com/typedfold/fold/internal/store/capability"
 	"github.com/typedfold/fold/internal/store/layout"
@@ -37,7 +38,7 @@ func (r *responder) noteCuts(ctx context.Context, nc *nats.Conn) {
 				if !ok {
 					return
 				}
-				r.cuts.note(status, follower.Of(r.fold).Status().LastWatch)
+				r.cuts.note(status, core.Follower(r.fold).Status().LastWatch)
 			case <-ctx.Done():
 				return
 			}
@@ -73,7 +74,7 @@ func (r *responder) addAccount(a *answer) {
 		return
 	}
 
-	f := follower.Of(r.fold)
+	f := core.Follower(r.fold)
 	facts, err := layout.FactsOf(f.Store())
 	s := r.fold.Status()
 	watch := f.Status().LastWatch

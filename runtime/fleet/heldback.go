@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/fold/ahead"
+	"github.com/typedfold/fold/internal/follow/core"
 	"github.com/typedfold/fold/internal/follow/follower"
 	"github.com/typedfold/fold/internal/kv/settle"
 	"github.com/typedfold/fold/internal/store/capability"
@@ -110,7 +111,7 @@ var errNoPermitNeeded = errors.New("the node does not wait for this permit")
 
 // waitingFor returns the node's follower, unless the node needs no permit for the log that a question is about.
 func (r *responder) waitingFor(ctx context.Context, q question) (*follower.Follower, error) {
-	f := follower.Of(r.fold)
+	f := core.Follower(r.fold)
 	stop := r.fold.Err()
 	isStopped := errors.Is(stop, kv.ErrLogReplaced) || errors.Is(stop, kv.ErrLogRewound)
 	if !isStopped || q.Head == nil || capability.Of(f.Store()).InMemory {

@@ -18,6 +18,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/typedfold/fold/internal/follow/core"
 	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/nats/natsdial"
 	"github.com/typedfold/fold/internal/nats/natsperm"
@@ -161,7 +162,7 @@ func (n *node) join(ctx context.Context) error {
 	f := n.fold
 	n.began = time.Now()
 	f.ReportFleet(n.status)
-	tasks := task.Of(f)
+	tasks := core.Tasks(f)
 	if tasks.Stopped() {
 		return fmt.Errorf("join the fleet of bucket %q: %w", n.bucket, store.ErrClosed)
 	}
@@ -233,7 +234,7 @@ func (n *node) attempt(ctx context.Context) (task.Next, error) {
 		return next, err
 	}
 	n.extendLease(ctx, pause)
-	n.keeping.Do(func() { n.roster.set.Keep(task.Of(n.fold), side.Roster) })
+	n.keeping.Do(func() { n.roster.set.Keep(core.Tasks(n.fold), side.Roster) })
 	madeRoom, unswept := n.sweep(ctx, reached, pause)
 	if madeRoom && isFull(err) {
 		next = task.After(0)

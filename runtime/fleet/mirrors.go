@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/typedfold/fold/internal/follow/core"
 	"github.com/typedfold/fold/internal/kv/parting"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -59,7 +60,7 @@ func (r *responder) answerCompare(ctx context.Context, q request) {
 	r.wg.Go(func() {
 		defer r.held.Add(-1)
 		result := make(chan *parting.State, 1)
-		go func() { result <- parting.Of(r.fold).Ask(ctx) }()
+		go func() { result <- core.Parting(r.fold).Ask(ctx) }()
 		for {
 			select {
 			case s := <-result:

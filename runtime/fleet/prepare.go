@@ -9,6 +9,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/follow/core"
 	"github.com/typedfold/fold/internal/nats/natsdial"
 	"github.com/typedfold/fold/internal/sys/task"
 	runtime "github.com/typedfold/fold/runtime"
@@ -44,7 +45,7 @@ func PrepareJoin(js jetstream.JetStream, bucket string, f *runtime.Fold, m Membe
 	}
 	prepared := make(chan struct{})
 	var settled sync.Once // by join, or by the fold's Close if that comes first
-	stop := task.Of(f).Add(task.Task{
+	stop := core.Tasks(f).Add(task.Task{
 		Name: "prepare to join",
 		Do: func(ctx context.Context) (task.Next, error) {
 			defer close(prepared)

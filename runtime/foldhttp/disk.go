@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/follow/condition"
+	"github.com/typedfold/fold/internal/follow/core"
 	"github.com/typedfold/fold/internal/sys/task"
 	runtime "github.com/typedfold/fold/runtime"
 )
@@ -17,7 +18,7 @@ func (s *Server) watchDisk(f *runtime.Fold) {
 	if s.disks[f] != nil || f.OnClose(func() { s.unwatchDisk(f) }) != nil {
 		return
 	}
-	s.disks[f] = task.Of(f).Add(warnOfLowDisk(f.Status, s.o.Logger))
+	s.disks[f] = core.Tasks(f).Add(warnOfLowDisk(f.Status, s.o.Logger))
 }
 
 func (s *Server) unwatchDisk(f *runtime.Fold) {

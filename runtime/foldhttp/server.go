@@ -22,6 +22,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/typedfold/fold/internal/follow/condition"
+	"github.com/typedfold/fold/internal/follow/core"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/foldprom"
 )
@@ -165,7 +166,7 @@ func (v view) serveLive(w http.ResponseWriter, _ *http.Request) {
 
 // ready returns why a fold with this status fails /readyz, or nil.
 func (s *Server) ready(f *runtime.Fold, status runtime.Status) error {
-	if err := s.o.Ready(status); err != nil || !condition.IsStrict(f) {
+	if err := s.o.Ready(status); err != nil || !core.IsStrict(f) {
 		return err
 	}
 	return status.Ready()

@@ -417,16 +417,5 @@ func (f *Follower) post(ev event) bool {
 	}
 }
 
-// Owner holds a fold's follower. A fold embeds it, so that [Of] can return the follower without an exported method.
-type Owner struct{ f *Follower }
-
-func (o *Owner) ownFollower() *Follower { return o.f }
-
-// Own makes f the follower of o.
-func Own(o *Owner, f *Follower) { o.f = f }
-
-// Of returns the follower of a fold.
-func Of(fold interface{ ownFollower() *Follower }) *Follower { return fold.ownFollower() }
-
 // Log returns the log that the fold follows.
 func (f *Follower) Log() kv.Watcher { return f.cfg.Watcher }

@@ -83,14 +83,6 @@ func keepLongest(all []pause, p pause) []pause {
 	return all[:min(len(all), mostPauses)]
 }
 
-// Owner is embedded by a fold. It lets [Of] find the tracker, without a method that users would see.
-type Owner struct{ parting Tracker }
-
-func (o *Owner) tracker() *Tracker { return &o.parting }
-
-// Of returns the tracker of a fold.
-func Of(fold interface{ tracker() *Tracker }) *Tracker { return fold.tracker() }
-
 // State returns what is known, or nil if the fold follows no mirror or nothing compares it.
 func (t *Tracker) State() *State {
 	if !t.isMirror.Load() {

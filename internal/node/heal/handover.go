@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/typedfold/fold/internal/follow/follower"
+	"github.com/typedfold/fold/internal/follow/core"
 	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/internal/sys/jitter"
 	"github.com/typedfold/fold/internal/sys/pace"
@@ -87,7 +87,7 @@ func (r *remover) list(ctx context.Context) error {
 	standing := map[string]time.Time{}
 	if !isAbsent {
 		// Each node waits a little longer, so that a fleet does not remove an artifact all at once.
-		spread := jitter.Below(task.Of(r.fold).Stretch(task.Pace{Least: time.Second, Share: pace.Poll}))
+		spread := jitter.Below(core.Tasks(r.fold).Stretch(task.Pace{Least: time.Second, Share: pace.Poll}))
 		for mark, err := range r.store.List(ctx, handOverMarks(r.own)) {
 			if err != nil {
 				return err
@@ -102,7 +102,7 @@ func (r *remover) list(ctx context.Context) error {
 
 // hasPurged reports whether the node has applied the purge of a secret after the artifact's revision.
 func (r *remover) hasPurged(name string) bool {
-	return follower.Of(r.fold).PurgedSecret() > revisionOf(name)
+	return core.Follower(r.fold).PurgedSecret() > revisionOf(name)
 }
 
 // revisionOf returns the revision in an artifact's name, or 0.

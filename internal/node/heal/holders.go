@@ -11,7 +11,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/typedfold/fold/internal/follow/follower"
+	"github.com/typedfold/fold/internal/follow/core"
 	"github.com/typedfold/fold/internal/nats/natsperm"
 	"github.com/typedfold/fold/internal/sys/task"
 	runtime "github.com/typedfold/fold/runtime"
@@ -42,8 +42,8 @@ func AnswerAsHolder(c Config, domains func() Domains, f *runtime.Fold, hasRows f
 		}
 	}}
 	check := func(context.Context) (task.Next, error) {
-		s := follower.Of(f).Status()
-		holds := errors.Is(s.WatchErr, kv.ErrBucketNotFound) && follower.Of(f).KeepsRowsOfLostBucket()
+		s := core.Follower(f).Status()
+		holds := errors.Is(s.WatchErr, kv.ErrBucketNotFound) && core.Follower(f).KeepsRowsOfLostBucket()
 		switch listens := len(group.subjects) > 0; {
 		case holds && !listens && hasRows():
 			group.queue = "holders." + domains().ofBucket() // a holder in another domain must not take the question
@@ -56,7 +56,7 @@ func AnswerAsHolder(c Config, domains func() Domains, f *runtime.Fold, hasRows f
 		}
 		return task.Next{Rest: time.Second}, nil // each commit sends a signal
 	}
-	g := task.Of(f)
+	g := core.Tasks(f)
 	g.Add(task.Task{
 		Name: "answer as holder", Do: check, Wake: []*task.Signal{&g.Changed}, Finish: func() { group.join() },
 	})

@@ -9,6 +9,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/typedfold/fold/internal/follow/core"
 	"github.com/typedfold/fold/internal/follow/follower"
 	"github.com/typedfold/fold/internal/follow/kept"
 	"github.com/typedfold/fold/internal/nats/side"
@@ -144,7 +145,7 @@ type lackWatch struct {
 
 // AwaitLackedRows adds the task that ends a wait for rows. It does nothing until one begins.
 func (a *Artifacts) AwaitLackedRows(f *runtime.Fold) {
-	w, g := &lackWatch{Source: a.Source, f: follower.Of(f), named: time.Now()}, task.Of(f)
+	w, g := &lackWatch{Source: a.Source, f: core.Follower(f), named: time.Now()}, core.Tasks(f)
 	check := func(ctx context.Context) (task.Next, error) {
 		if l := w.lack.Load(); l != nil && w.goesOn(ctx, l) {
 			return task.After(g.Stretch(lackEvery)), nil

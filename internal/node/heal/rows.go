@@ -13,7 +13,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/typedfold/fold/internal/follow/follower"
+	"github.com/typedfold/fold/internal/follow/core"
 	"github.com/typedfold/fold/internal/follow/kept"
 	"github.com/typedfold/fold/internal/nats/natsperm"
 	"github.com/typedfold/fold/runtime/artifact/transport"
@@ -187,7 +187,7 @@ func (a *answerer) answer(q *kept.Question) (_ kept.Answer, err error) {
 	began := time.Now()
 	within, cancel := context.WithTimeout(a.ctx, catchUpWait)
 	defer cancel()
-	defer follower.Of(a.fold).SkipWindows(within)()
+	defer core.Follower(a.fold).SkipWindows(within)()
 	if a.fold.WaitApplied(within, kv.Revision(q.UpTo)) != nil {
 		const text = "the node that was asked has not applied revision %d after %v"
 		return kept.Answer{}, fmt.Errorf(text, q.UpTo, time.Since(began).Round(time.Millisecond))
@@ -200,7 +200,7 @@ func (a *answerer) answer(q *kept.Question) (_ kept.Answer, err error) {
 	}
 	defer func() { err = errors.Join(err, snap.Close()) }()
 
-	f := follower.Of(a.fold)
+	f := core.Follower(a.fold)
 	holder := kept.Holder{Rows: snap, Scope: a.scope, Keeps: f.StoresRow, UnmarkedTo: f.Status().UnmarkedTo}
 	answer, err := holder.Answer(a.ctx, q)
 	answer.Incomplete = own.log == 0 || own.doubt != 0

@@ -9,7 +9,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/typedfold/fold/internal/follow/follower"
+	"github.com/typedfold/fold/internal/follow/core"
 )
 
 // This file is for a bucket whose programs differ in their tables. A node that drops the evicted rows of a table is of
@@ -39,14 +39,14 @@ func (s *Source) keptTables() []string {
 
 // dropsFor reports whether the node drops the rows of a table that the sender of m keeps.
 func (e *exporter) dropsFor(m *nats.Msg) bool {
-	_, dropped := follower.Of(e.fold).TablePatterns()
+	_, dropped := core.Follower(e.fold).TablePatterns()
 	asked := strings.Fields(m.Header.Get(keepsHeader))
 	return slices.ContainsFunc(dropped, func(pattern string) bool { return slices.Contains(asked, pattern) })
 }
 
 // queue returns the name of the queue group of the nodes that drop the same tables.
 func (e *exporter) queue(name string) string {
-	if _, dropped := follower.Of(e.fold).TablePatterns(); len(dropped) > 0 {
+	if _, dropped := core.Follower(e.fold).TablePatterns(); len(dropped) > 0 {
 		return fmt.Sprintf("%s-%.6x", name, sha256.Sum256([]byte(strings.Join(dropped, " "))))
 	}
 	return name

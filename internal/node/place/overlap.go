@@ -12,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/typedfold/fold/internal/follow/condition"
+	"github.com/typedfold/fold/internal/follow/core"
 	"github.com/typedfold/fold/internal/store/capability"
 	"github.com/typedfold/fold/internal/store/groups"
 	"github.com/typedfold/fold/internal/store/layout"
@@ -210,7 +211,9 @@ func (p *Place) keepTidy(f *runtime.Fold) {
 		}
 		return task.Next{}, nil
 	}
-	task.Of(f).Add(task.Task{Name: "remove unused stores", Do: tidy, Delay: tidyEvery, Every: task.Pace{Least: tidyEvery}})
+	core.Tasks(f).Add(task.Task{
+		Name: "remove unused stores", Do: tidy, Delay: tidyEvery, Every: task.Pace{Least: tidyEvery},
+	})
 	p.leave = func(own layout.Copy) {
 		defer func() { _ = p.inUse.Close() }()
 		p.locked(context.Background(), func() {

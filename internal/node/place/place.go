@@ -10,10 +10,10 @@ import (
 	"path/filepath"
 
 	"github.com/typedfold/fold/internal/follow/condition"
+	"github.com/typedfold/fold/internal/follow/core"
 	"github.com/typedfold/fold/internal/store/capability"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/sys/owner"
-	"github.com/typedfold/fold/internal/sys/task"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/store"
 	"github.com/typedfold/fold/runtime/store/pebblestore"
@@ -114,8 +114,8 @@ func (p *Place) warnOfRoot() {
 func (p *Place) Opened(ctx context.Context, f *runtime.Fold) {
 	close(p.opened)
 	if p.writesFiles() {
-		p.dir().Record(task.Of(f), p.store)
-		watchFiles(task.Of(f), p.Path)
+		p.dir().Record(core.Tasks(f), p.store)
+		watchFiles(core.Tasks(f), p.Path)
 	}
 	if p.onlyCopy != nil {
 		p.opts.Logger.Error("fold: serving what can be read of a damaged store; the node is not ready",

@@ -19,7 +19,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold"
-	"github.com/typedfold/fold/internal/follow/follower"
+	"github.com/typedfold/fold/internal/follow/core"
 	"github.com/typedfold/fold/internal/follow/kept"
 	"github.com/typedfold/fold/internal/node/heal"
 	"github.com/typedfold/fold/internal/testkit"
@@ -332,7 +332,7 @@ func TestAProgramWithOtherTablesHandsAllRowsOver(t *testing.T) {
 		f.age()
 		testkit.Must(f.T, first.Close())
 
-		log := testkit.Value(follower.Of(other.Fold).Log().Info(f.ctx))
+		log := testkit.Value(core.Follower(other.Fold).Log().Info(f.ctx))
 		q := &kept.Question{Old: kept.SurelyEvicted(log), Prefix: "item."}
 		answer, err := heal.AskNodes(f.js.Conn(), log, nil)(f.ctx, q)
 		if len(answer.Rows) != 3 || err != nil {

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold"
-	"github.com/typedfold/fold/internal/follow/follower"
+	"github.com/typedfold/fold/internal/follow/core"
 	"github.com/typedfold/fold/internal/store/safety"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/nodetest"
@@ -51,7 +51,7 @@ func TestAFurtherNodeWarnsIfAPurgeRemovesItsPendingSafetyCopy(t *testing.T) {
 
 		// The node can't load the new log, so its copy stays pending.
 		db := w.open(nodetest.NoBallast, logger, onBucket(withoutReloads{w.Log}))
-		keeper := follower.Of(db.Fold).Safety()
+		keeper := core.Follower(db.Fold).Safety()
 		keeper.ExpectPermit(safety.Permit{Written: usedWritten})
 		w.refill(stampsByID{"a": "one"})
 		keeper.Purged(time.Now().UnixNano())

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/typedfold/fold/internal/follow/core"
 	"github.com/typedfold/fold/internal/sys/failure"
 	"github.com/typedfold/fold/internal/sys/task"
 	"github.com/typedfold/fold/internal/testkit"
@@ -21,7 +22,8 @@ func TestANewWatchEndsTheFailuresOfAnOutage(t *testing.T) {
 		log := newLog("tunnels")
 		n := startNode(t, log)
 		time.Sleep(time.Second)
-		task.Of(n).Failures.Reporter(failure.Heartbeats).Report(errors.New("clean up after dead sessions: watch lost"))
+		heartbeats := core.Tasks(n).Failures.Reporter(failure.Heartbeats)
+		heartbeats.Report(errors.New("clean up after dead sessions: watch lost"))
 		if side := n.Status().Side; len(side) != 1 {
 			t.Fatalf("before the new watch, the failures are %v", side)
 		}
@@ -37,7 +39,7 @@ func TestANewWatchEndsTheFailuresOfAnOutage(t *testing.T) {
 func TestCommitsWakeOnlyTheTasksThatAskForThem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := newLog("tunnels")
-		g := task.Of(startNode(t, log))
+		g := core.Tasks(startNode(t, log))
 		count := func(s *task.Signal) *atomic.Int64 {
 			var n atomic.Int64
 			g.Add(task.Task{Wake: []*task.Signal{s}, Do: func(context.Context) (task.Next, error) {

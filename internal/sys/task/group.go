@@ -35,14 +35,6 @@ type Group struct {
 	stopped bool
 }
 
-// Owner is embedded by a fold. It lets [Of] find the group, without a method that users would see.
-type Owner struct{ tasks Group }
-
-func (o *Owner) group() *Group { return &o.tasks }
-
-// Of returns the group of a fold.
-func Of(fold interface{ group() *Group }) *Group { return fold.group() }
-
 // Add starts a task. stop ends it before the group does, and waits for it. If the group has stopped, Add only calls t.Finish.
 func (g *Group) Add(t Task) (stop func()) {
 	r := &runner{Task: t, group: g, reporter: g.Failures.Reporter(t.Part)}

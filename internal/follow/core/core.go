@@ -1,0 +1,41 @@
+// Package core gives the packages of this module the parts of a running fold, without methods that users would see.
+package core
+
+import (
+	"sync/atomic"
+
+	"github.com/typedfold/fold/internal/follow/follower"
+	"github.com/typedfold/fold/internal/kv/parting"
+	"github.com/typedfold/fold/internal/sys/task"
+)
+
+// Parts is embedded by a fold, under a name that is not exported.
+type Parts struct {
+	follower *follower.Follower
+	tasks    task.Group
+	parting  parting.Tracker
+	strict   atomic.Bool
+}
+
+func (p *Parts) parts() *Parts { return p }
+
+// Fold is a value that embeds Parts.
+type Fold interface{ parts() *Parts }
+
+// Follower returns the loop that follows the fold's log.
+func Follower(f Fold) *follower.Follower { return f.parts().follower }
+
+// SetFollower is called once, before the fold is shared.
+func SetFollower(f Fold, to *follower.Follower) { f.parts().follower = to }
+
+// Tasks returns the fold's background tasks.
+func Tasks(f Fold) *task.Group { return &f.parts().tasks }
+
+// Parting returns what compares the fold's mirror with its origin.
+func Parting(f Fold) *parting.Tracker { return &f.parts().parting }
+
+// SetStrict makes every readiness probe of the fold require condition.StrictlyReady.
+func SetStrict(f Fold) { f.parts().strict.Store(true) }
+
+// IsStrict reports whether [SetStrict] was called for the fold.
+func IsStrict(f Fold) bool { return f.parts().strict.Load() }

@@ -55,3 +55,16 @@ func TestLinksAreFollowedAndNoFileIsReadTwice(t *testing.T) {
 	testkit.Must(t, os.Symlink("self.yaml", filepath.Join(loop, "self.yaml")))
 	wantMistake(t, os.DirFS(loop), ".", "self.yaml: too many levels")
 }
+
+func TestAFileWithoutALinkCountsOnlyWhileItsVolumeIsUpdated(t *testing.T) {
+	volume := fstest.MapFS{
+		"..2030_01/a.yaml": file("Tenant: [{id: a}]"),
+		"..2030_01/b.yaml": file("Tenant: [{id: b}]"),
+		"..data":           link("..2030_01"),
+		"a.yaml":           link("..data/a.yaml"),
+	}
+	wantTenants(t, volume, ".", "a") // a copy, from which somebody has removed b.yaml
+
+	volume["..2029_12/a.yaml"] = file("Tenant: [{id: a}, {id: b}]")
+	wantTenants(t, volume, ".", "a b")
+}

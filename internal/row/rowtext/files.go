@@ -95,7 +95,7 @@ func (r *Reader) readFolder(path string) {
 	// Kubernetes mounts a ConfigMap as links into the folder ..data.
 	isVolume := slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == "..data" })
 	linked := len(entries)
-	if isVolume {
+	if isVolume && isBeingUpdated(entries) {
 		entries = append(entries, r.unlinked(path, entries)...)
 	}
 	for i, e := range entries {
@@ -117,6 +117,18 @@ func (r *Reader) readFolder(path string) {
 		r.files++
 		r.Empty = append(r.Empty, path)
 	}
+}
+
+// isBeingUpdated reports whether a volume has the folders of two versions. Kubernetes removes the older one last.
+// At other times an entry without a link was removed on purpose, from a copy of the volume.
+func isBeingUpdated(volume []fs.DirEntry) bool {
+	versions := 0
+	for _, e := range volume {
+		if e.IsDir() && strings.HasPrefix(e.Name(), "..") && e.Name() != "..data" {
+			versions++
+		}
+	}
+	return versions > 1
 }
 
 // unlinked returns the entries of a volume's ..data that have no link yet. Kubernetes moves ..data first.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"math"
+	"regexp"
 	"strings"
 
 	"go.yaml.in/yaml/v4"
@@ -27,6 +28,48 @@ const (
 func countMarks(text string) (marks int) {
 	for _, mark := range []string{",", ":", "?", "[", "{", "- ", "-\n"} {
 		marks += strings.Count(text, mark)
+	}
+	return marks
+}
+
+// blockStart matches a line that begins a block of text, as "note: |-" does.
+var blockStart = regexp.MustCompile(`(^|\s)[|>][-+0-9]*\s*(#.*)?\s*$`)
+
+// countMarksOutsideTexts is slower than countMarks, and leaves out the marks that take no memory: those in quotes and
+// in blocks of text, and the commas outside brackets. Where it misreads a text it counts too few, and so refuses less.
+func countMarksOutsideTexts(text string) (marks int) {
+	var quote byte
+	depth, blockIndent := 0, math.MaxInt
+	for line := range strings.Lines(text) {
+		indent := len(line) - len(strings.TrimLeft(line, " -"))
+		if indent > blockIndent || strings.TrimSpace(line) == "" {
+			continue
+		}
+		blockIndent = math.MaxInt
+
+		for i := 0; i < len(line); i++ {
+			c := line[i]
+			endsWord := i+1 == len(line) || line[i+1] <= ' '
+			switch {
+			case quote == '"' && c == '\\':
+				i++
+			case c == quote:
+				quote = 0
+			case quote != 0:
+			case (c == '"' || c == '\'') && (i == 0 || strings.IndexByte(" \t[{,:'", line[i-1]) >= 0):
+				quote = c
+			case c == '[' || c == '{':
+				depth, marks = depth+1, marks+1
+			case c == ']' || c == '}':
+				depth = max(depth-1, 0)
+			case c == ',' && depth > 0, endsWord && strings.IndexByte(":?-", c) >= 0:
+				marks++
+			}
+		}
+
+		if quote == 0 && strings.ContainsAny(line, "|>") && blockStart.MatchString(line) {
+			blockIndent = indent
+		}
 	}
 	return marks
 }
@@ -66,8 +109,14 @@ func (r *Reader) checkPiece(text string, line int32, kept int) *flaw {
 		return tooMany(line)
 	}
 	const advice = `begin each row on a line of its own with "- ", use JSON lines`
-	need := memoryPerByte*uint64(len(text)) + memoryPerParsedMark*uint64(countMarks(text)+kept/2)
-	return r.checkMemory(need, line, "the YAML that begins here", advice)
+	check := func(marks int) *flaw {
+		need := memoryPerByte*uint64(len(text)) + memoryPerParsedMark*uint64(marks+kept/2)
+		return r.checkMemory(need, line, "the YAML that begins here", advice)
+	}
+	if check(countMarks(text)) == nil {
+		return nil
+	}
+	return check(countMarksOutsideTexts(text))
 }
 
 func (r *Reader) checkMemory(need uint64, line int32, what, advice string) *flaw {

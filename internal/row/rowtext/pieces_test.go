@@ -107,6 +107,17 @@ func TestYAMLThatWouldNotFitInMemoryIsRefused(t *testing.T) {
 		"rows that fit": {"T:\n" + strings.Repeat("- id: a\n", 20_000), "<nil>"},
 		"too many rows": {"T:\n" + strings.Repeat("- id: a\n", 200_000), "f.yaml: reading the file takes about 5"},
 		"long texts":    {"T:\n" + strings.Repeat("- id: '"+strings.Repeat("::1,", 200)+"'\n", 1000), "<nil>"},
+		"a quoted text": {"T:\n- id: '" + strings.Repeat(`{"a": [1]},`, 60_000) + "'\n", "<nil>"},
+		"escapes":       {"T:\n- id: \"" + strings.Repeat(`{\"a\": [1]},`, 60_000) + "\"\n", "<nil>"},
+		"a block":       {"T:\n- id: |-\n" + strings.Repeat("    a: [::1]\n", 60_000), "<nil>"},
+		"a plain text":  {"T:\n- id: " + strings.Repeat("a::1,", 100_000) + "\n", "<nil>"},
+		"texts in brackets": {
+			"T: [\n" + strings.Repeat("{id: '"+strings.Repeat("[1],", 200)+"'},\n", 1000) + "]", "<nil>",
+		},
+		"dense after texts": {
+			"T:\n- id: |\n    it's\n  note: it's\n  tags: [" + strings.Repeat("'a',", 60_000) + "]",
+			"f.yaml:1: " + atOnce,
+		},
 		"in brackets":   {"T: [\n" + strings.Repeat("{id: a},\n", 20_000) + "]", "f.yaml:1: " + atOnce},
 		"one dense row": {"T:\n- id: a\n  tags: [" + strings.Repeat("a,", 60_000) + "]", "f.yaml:1: " + atOnce},
 		"an early flaw": {"T:\n- id: @\n" + strings.Repeat("- id: a\n", 60_000), "f.yaml:2: invalid YAML"},

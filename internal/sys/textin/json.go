@@ -107,7 +107,8 @@ func (j JSON) explain(b []byte, err error) error {
 		if errors.Is(err, jsonv2.ErrUnknownName) {
 			return errorAt(b, at, "unknown field"+j.detail(strconv.Quote(bad.JSONPointer.LastToken())))
 		}
-		field, got := cmp.Or(string(bad.JSONPointer), "an object"), cmp.Or(string(bad.JSONValue), bad.JSONKind.String())
+		kind := cmp.Or(map[jsontext.Kind]string{'{': "object", '[': "array"}[bad.JSONKind], bad.JSONKind.String())
+		field, got := cmp.Or(string(bad.JSONPointer), "an object"), cmp.Or(string(bad.JSONValue), kind)
 		return errorAt(b, at, "wrong type of value"+j.detail("for "+field+": "+got))
 	}
 	return err

@@ -74,6 +74,8 @@ var samples = map[string]string{
 	"// c\n{}":                                     "no comments",
 	`{}}`:                                          "more text after",
 	"{\n\"txt\":1}":                                `line 2, column 1: unknown field "txt"`,
+	`{"text":{}}`:                                  "for /text: object",
+	`[]`:                                           "for an object: array",
 	`{"text":1}`:                                   "wrong type of value for /text: number",
 	``:                                             "unexpected end",
 }

@@ -96,7 +96,7 @@ func (p *program) createVerb() *cobra.Command {
 	}
 	f.add(c)
 	c.Flags().Uint32Var(&s.Replicas, "replicas", 0,
-		"number of copies in the NATS cluster (default 3 if the account has no storage limit, or else 1)")
+		"number of copies (default 3 on a cluster of 2.12.1 or later without a storage limit, or else 1)")
 	c.Flags().BoolVar(&s.Memory, "memory", false, "store the stream in memory instead of on disk")
 	c.Flags().DurationVar(&s.Retention.MaxAge, "max-age", 0, "remove records older than this; 0 means no limit")
 	c.Flags().Uint64Var(&s.Retention.MaxBytes, "max-bytes", 0, "remove the oldest records beyond this many `bytes`; 0 means no limit")

@@ -136,6 +136,12 @@ func WatchQuietly(ctx context.Context, nc *nats.Conn, subjects ...string) (_ con
 	}
 }
 
+// Expect keeps denials from the connection's own error handler from now on, if their subject contains one of the texts.
+// It is for requests that a user need not have permitted.
+func Expect(nc *nats.Conn, texts ...string) {
+	listenerOf(nc).quiet.Store(strings.Join(texts, " "), texts)
+}
+
 // Cause returns the denial that ended ctx if there is one and err is not nil. Otherwise it returns err.
 func Cause(ctx context.Context, err error) error {
 	if denied, ok := context.Cause(ctx).(*Error); ok && err != nil {
@@ -150,7 +156,7 @@ type listener struct {
 	next    nats.ErrHandler // the handler that the connection had before
 	replies string
 	local   sync.Map // see Local
-	quiet   sync.Map // has the subjects of each call of WatchQuietly
+	quiet   sync.Map // has the subjects of each call of WatchQuietly and Expect
 	limit   resubscriber
 
 	mu        sync.Mutex
@@ -217,8 +223,12 @@ func (l *listener) handle(nc *nats.Conn, sub *nats.Subscription, err error) {
 
 func (l *listener) isQuiet(err error) (found bool) {
 	denied := parse(l.nc, err)
-	for _, subjects := range l.quiet.Range {
-		found = found || (denied != nil && slices.Contains(subjects.([]string), denied.Subject))
+	if denied == nil {
+		return false
+	}
+	isPart := func(text string) bool { return strings.Contains(denied.Subject, text) }
+	for _, texts := range l.quiet.Range {
+		found = found || slices.ContainsFunc(texts.([]string), isPart)
 	}
 	return found
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -30,13 +31,16 @@ func (a *Artifacts) markHandOver(ctx context.Context, m artifact.Manifest) error
 }
 
 // handOverLife returns how long the hand-over of a store stays: long enough for a slow download, or for an ordinary one
-// if it holds a secret that was purged since.
-func handOverLife(storeBytes uint64, hasPurged bool) time.Duration {
-	if hasPurged {
+// if its removal is urgent.
+func handOverLife(storeBytes uint64, isUrgent bool) time.Duration {
+	if isUrgent {
 		return min(3*time.Second+time.Duration(storeBytes>>20)*time.Second, time.Hour)
 	}
 	return min(time.Minute+time.Duration(storeBytes>>16)*time.Second, time.Hour)
 }
+
+// lastingHandOvers is how many hand-overs of a scope get the longer life. It bounds the room that a rollout takes.
+const lastingHandOvers = 3
 
 // remover is the task that removes the hand-overs of the node's scope.
 type remover struct {
@@ -62,8 +66,10 @@ func (r *remover) run(ctx context.Context) (task.Next, error) {
 		}
 	}
 
-	for name, began := range r.standing {
-		if time.Since(began) < handOverLife(r.exportBytes(), r.hasPurged(name)) {
+	names := slices.Sorted(maps.Keys(r.standing)) // by revision
+	for i, name := range names {
+		isSurplus := i < len(names)-lastingHandOvers
+		if time.Since(r.standing[name]) < handOverLife(r.exportBytes(), isSurplus || r.hasPurged(name)) {
 			continue
 		}
 		if err := r.remove(ctx, name); err != nil && !isOutOfReach(err) { // or the node is only a restorer

@@ -36,7 +36,7 @@ func (d Domains) mayBe(domain string) bool {
 
 // AnswerAsHolder adds a task that answers [CheckNoHolder] for as long as f is a holder.
 func AnswerAsHolder(c Config, domains func() Domains, f *runtime.Fold, hasRows func() bool) {
-	group := &membership{nc: c.JS.Conn(), handle: func(m *nats.Msg) {
+	group := &membership{nc: c.JS.Conn(), quiet: true, handle: func(m *nats.Msg) {
 		if strings.HasPrefix(m.Reply, natsperm.HolderReply(c.Bucket)) && domains().mayBe(string(m.Data)) {
 			_ = m.Respond(nil)
 		}
@@ -64,6 +64,7 @@ func AnswerAsHolder(c Config, domains func() Domains, f *runtime.Fold, hasRows f
 
 // CheckNoHolder returns a *HeldError if a holder replies. A user who may not ask gets nil.
 func CheckNoHolder(ctx context.Context, nc *nats.Conn, bucket string, domains Domains) error {
+	natsperm.Expect(nc, natsperm.HolderAsk(bucket), natsperm.HolderReply(bucket))
 	msg := &nats.Msg{
 		Subject: natsperm.HolderAsk(bucket), Reply: natsperm.HolderReply(bucket) + rand.Text(),
 		Data: []byte(domains.ofBucket()),

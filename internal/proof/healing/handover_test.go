@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -22,14 +23,18 @@ import (
 	"github.com/typedfold/fold/internal/follow/core"
 	"github.com/typedfold/fold/internal/follow/kept"
 	"github.com/typedfold/fold/internal/node/heal"
+	"github.com/typedfold/fold/internal/node/natsstore"
 	"github.com/typedfold/fold/internal/testkit"
 	lifev1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/life/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/life/v1/lifev1fold"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/pairs/v1/pairsv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/internal/testkit/nodetest"
+	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/artifact/objects/dir"
+	"github.com/typedfold/fold/runtime/artifact/transport"
 	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store/pebblestore"
 )
 
@@ -166,6 +171,34 @@ func TestAHandOverIsMadeOnRequestAndThenRemoved(t *testing.T) {
 		time.Sleep(70 * time.Second)
 		f.wantInNATS(aSecret, false)
 		f.wantRows(f.open(f.TempDir()), 4)
+	})
+}
+
+func TestHandOversLeaveAPublishedArtifact(t *testing.T) {
+	withPlainFleet(t, "", func(f *plainFleet, first *itemDB) {
+		f.age()
+		f.open(f.TempDir()) // this creates the object store
+		store := testkit.Value(natsstore.Open(f.js, "edge-artifacts", objects.Options{}))
+		shelf := testkit.Value(transport.New(transport.Options{Store: store, Key: "edge"}))
+		f.put(first, "backup", 1, "")
+		exported := filepath.Join(f.TempDir(), "export")
+		backup := testkit.Value(first.Export(f.ctx, exported))
+		testkit.Value(shelf.Publish(f.ctx, exported, backup, core.Follower(first).Log().Info))
+
+		for i := range 4 {
+			f.put(first, fmt.Sprint("later", i), 1, "")
+			f.age()
+			f.wantRows(f.open(f.TempDir()), uint64(5+i))
+		}
+		time.Sleep(2 * time.Minute)
+
+		var got []string
+		for _, g := range testkit.Value(shelf.Manifests(f.ctx, protocol.Position{})) {
+			got = append(got, g.Name)
+		}
+		if want := []string{transport.Name(backup)}; !slices.Equal(got, want) {
+			f.Errorf("the artifacts are %v, want only the published one, %v", got, want)
+		}
 	})
 }
 
@@ -448,6 +481,27 @@ func TestServersHandOverWithThePrintedRoles(t *testing.T) {
 		p.put(peerRows, peerRows+1)
 		p.evict(writer)
 		p.wantRows(node("reader"), peerRows+1, 0)
+	})
+}
+
+// A program may treat any error on its connection as fatal, and its user may have been made for an earlier release.
+func TestDeniedHandOversReachNoErrorHandler(t *testing.T) {
+	natstest.Virtual(t, func(t *testing.T) {
+		denied := &server.SubjectPermission{Deny: []string{"_FOLD.>", "$JS.API.STREAM.INFO.KV_edge-artifacts"}}
+		limited := &server.User{Username: "n", Permissions: &server.Permissions{Publish: denied, Subscribe: denied}}
+		s := natstest.New(t, natstest.Options{Tune: func(o *server.Options) { o.Users = []*server.User{limited} }})
+		report := func(_ *nats.Conn, _ *nats.Subscription, err error) { t.Errorf("got %v, want no error", err) }
+		ctx, create := testkit.Within(t, time.Hour), fold.CreateBucket(fold.BucketConfig{MaxAge: keptAge})
+
+		for id := range 2 {
+			nc := testkit.Value(s.Connect(nats.UserInfo("n", ""), nats.ErrorHandler(report)))
+			defer nc.Close()
+			options := []fold.Option{create, nodetest.Log(t), nodetest.NoBallast, onVirtualTime}
+			db := testkit.Value(fold.Open(ctx, nc, t.TempDir(), lifev1fold.Edge, options...))
+			defer func() { testkit.Must(t, db.Close()) }()
+			testkit.Value(db.Tables.Item.Put(ctx, &lifev1.Item{Group: "a", Id: fmt.Sprint(id)}))
+			time.Sleep(2*keptAge + 2*time.Minute)
+		}
 	})
 }
 

@@ -77,7 +77,8 @@ func current(raw []byte) Generation {
 }
 
 // Manifests returns all generations, newest first and unreadable ones last. live is the current log
-// and its last revision, or zero if unknown. Artifacts of other logs sort after those of live.
+// and its last revision, or zero if unknown. Artifacts of other logs sort after those of live. It leaves out a
+// removed generation to which the pointer still refers.
 func (t *Transport) Manifests(ctx context.Context, live protocol.Position) ([]Generation, error) {
 	all, err := t.manifests(ctx)
 	if err != nil {
@@ -89,7 +90,20 @@ func (t *Transport) Manifests(ctx context.Context, live protocol.Position) ([]Ge
 
 func (t *Transport) manifests(ctx context.Context) ([]Generation, error) {
 	all, _, err := t.generations(ctx)
+	if len(all) > 0 && t.isRemoved(ctx, all[0]) {
+		all = all[1:]
+	}
 	return all, err
+}
+
+// isRemoved reports whether only the pointer remains of a generation. A pointer stays, since it must never move back.
+func (t *Transport) isRemoved(ctx context.Context, g Generation) bool {
+	hasOnlyPointer := g.Current && g.Err == nil && g.Stored.IsZero()
+	if !hasOnlyPointer {
+		return false
+	}
+	_, err := t.store.Stat(ctx, t.payloadKey(g.Name))
+	return errors.Is(err, objects.ErrNotFound)
 }
 
 // generations returns all generations and the pointer's bytes.

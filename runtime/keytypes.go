@@ -118,7 +118,7 @@ func (f *KeyFields) fail(field string, err error) {
 var errKeyFieldUnset = errors.New("key field is not set")
 
 // requireKeyFields checks that key fields with presence, and the messages that contain them, are set. A path is field
-// names joined by dots. The error is a KEY_FIELD_UNSET *Rejection for the first unset path. It is for generated code.
+// names joined by dots. The error is a KEY_FIELD_UNSET *Rejection for the first unset path.
 func requireKeyFields(m proto.Message, paths ...string) error {
 	for _, path := range paths {
 		if !rowcodec.HasPath(m.ProtoReflect(), path) {
@@ -130,7 +130,7 @@ func requireKeyFields(m proto.Message, paths ...string) error {
 
 // setKeyField sets the field at a path of field numbers, creating the messages along it. value has the type used in key
 // structs: string for a string or bytes field, the Go type of an enum, [16]byte for a UUID, and Time or Span for a
-// Timestamp or Duration. It returns a KEY_SEGMENT *Rejection if the field can't hold the value. It is for generated code.
+// Timestamp or Duration. It returns a KEY_SEGMENT *Rejection if the field can't hold the value.
 func setKeyField(m proto.Message, value any, path ...int32) error {
 	msg := m.ProtoReflect()
 	for i, number := range path {

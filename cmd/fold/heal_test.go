@@ -11,9 +11,9 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/node/heal"
-	"github.com/typedfold/fold/internal/node/natsstore"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/internal/testkit/objectstest"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/store"
@@ -30,7 +30,7 @@ func TestVerbsTakeAStoreInNATS(t *testing.T) {
 	testkit.Must(t, err)
 	_, err = w.js.CreateObjectStore(testkit.Context(t), jetstream.ObjectStoreConfig{Bucket: "test-artifacts"})
 	testkit.Must(t, err)
-	testkit.Must(t, natsstore.Create(testkit.Context(t), w.js, "test-artifacts", "test")) // it leaves them as they are
+	testkit.Must(t, objectstest.CreateInNATS(testkit.Context(t), w.js, "test-artifacts", "test")) // it leaves them as they are
 
 	holdsAll(t, w.expect(t, 0, "export", path, "--publish", url, "--key", "test"), "It is the newest one")
 	holdsAll(t, w.expect(t, 0, "artifacts", url, "--key", "test", "--bucket", "test"), "0000000000000003-")

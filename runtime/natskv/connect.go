@@ -132,21 +132,14 @@ func (c *Conn) Connect(ctx context.Context) error {
 	if s := c.active.Load(); s != nil && natsdial.Status(s.nc) != nats.CLOSED {
 		return nil
 	}
-	nc, err := c.secret().connect(ctx)
+	o := c.secret()
+	nc, err := o.connect(ctx)
 	if err != nil {
 		return fmt.Errorf("connect %s: %w", c.about, err)
 	}
-	if err := c.attach(nc); err != nil {
-		nc.Close()
-		return err
-	}
-	return nil
-}
-
-func (c *Conn) attach(nc *nats.Conn) error {
-	o := c.secret()
 	js, err := jsapi.New(nc, o.Domain, o.APIPrefix)
 	if err != nil {
+		nc.Close()
 		return fmt.Errorf("connect: jetstream: %w", err)
 	}
 	c.active.Store(&session{nc: nc, js: js})

@@ -136,7 +136,7 @@ func (h *heartbeats) Room(ctx context.Context) (full bool, written time.Time, er
 	return full, s.LastTime, nil
 }
 
-// Remove prefers a write that expires, since the users of earlier releases have no right to purge.
+// Remove prefers a write that expires, which saves the request for a purge.
 func (h *heartbeats) Remove(ctx context.Context, key string, at kv.Version, last []byte) error {
 	if err := kv.WritableKey(key); err != nil { // a wildcard would purge other keys
 		return err

@@ -125,7 +125,7 @@ func Watch(ctx context.Context, nc *nats.Conn, subjects ...string) (_ context.Co
 	return listenerOf(nc).watch(ctx, subjects)
 }
 
-// WatchQuietly is Watch, but keeps those denials from the connection's own error handler.
+// WatchQuietly is Watch, and acts like Expect until stop is called.
 func WatchQuietly(ctx context.Context, nc *nats.Conn, subjects ...string) (_ context.Context, stop func()) {
 	l := listenerOf(nc)
 	ctx, unwatch := l.watch(ctx, subjects)

@@ -17,9 +17,9 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/nats/side"
-	"github.com/typedfold/fold/internal/node/natsstore"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/internal/testkit/objectstest"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/kv"
@@ -39,7 +39,7 @@ func newExporter(t *testing.T) (context.Context, *exporter) {
 	testkit.Must(t, err)
 	bucket, err := natskv.Open(ctx, js, "edge", natskv.BucketConfig{})
 	testkit.Must(t, err)
-	testkit.Must(t, natsstore.Create(ctx, js, "edge-artifacts", "edge"))
+	testkit.Must(t, objectstest.CreateInNATS(ctx, js, "edge-artifacts", "edge"))
 	a, err := NewArtifacts(Config{JS: js, Bucket: "edge", Log: bucket, Dir: t.TempDir(), Logger: slog.New(slog.DiscardHandler)}, nil, kv.Scope{})
 	testkit.Must(t, err)
 	return ctx, &exporter{Artifacts: a}

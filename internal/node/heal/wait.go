@@ -56,7 +56,7 @@ func (p *patience) sawReply(now time.Time, r reply) {
 	}
 }
 
-// sawLease is the only sign of progress from peers of earlier releases.
+// sawLease takes a held lease for a sign of progress, in case the exporter's reply is lost.
 func (p *patience) sawLease(now time.Time, r lease.Record) {
 	start, end := time.Unix(int64(r.AcquiredAtUnix), 0), time.Unix(int64(r.ExpiresAtUnix), 0)
 	left := min(end.Sub(now), end.Sub(start)) // the holder's clock may be ahead

@@ -21,12 +21,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/nats/jsapi"
-	"github.com/typedfold/fold/internal/nats/natsperm"
-	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 )
 
@@ -239,29 +235,3 @@ func (s *store) Delete(ctx context.Context, key string) error {
 }
 
 func (s *store) Close() error { return nil }
-
-// Create creates the two streams of a store unless they exist. They get the storage, replicas and placement of the key-value
-// bucket like, and size limits that leave it room. It returns an error if another program uses a stream of that name.
-func Create(ctx context.Context, js jetstream.JetStream, name, like string) error {
-	s, err := newStore(js, name)
-	if err != nil {
-		return err
-	}
-	set := side.Of(js, like, natsperm.Request).WithStore(name).WithTries(jsapi.CommandTries, nil)
-	stream := s.keys
-	if _, err = set.Ensure(ctx, side.Manifests); err == nil {
-		stream = s.blobs
-		_, err = set.Ensure(ctx, side.Files)
-	}
-	switch {
-	case err == nil:
-		return nil
-	case errors.Is(err, nats.ErrPermissionViolation):
-		err = fmt.Errorf("%w: %w", objects.ErrDenied, err)
-	case errors.Is(err, side.ErrNoData):
-		err = fmt.Errorf("%w: %w", objects.ErrNoBucket, err)
-	case !errors.As(err, new(*side.Error)):
-		err = fmt.Errorf("%w: %w", objects.ErrUnavailable, err)
-	}
-	return &objects.Error{Op: "create", Store: "nats://" + name, Key: stream, Err: err}
-}

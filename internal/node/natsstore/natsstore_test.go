@@ -38,7 +38,7 @@ func create(t *testing.T, url, name string, replicas int) jetstream.JetStream {
 	t.Cleanup(js.Conn().Close)
 	_, err = js.CreateKeyValue(t.Context(), jetstream.KeyValueConfig{Bucket: "edge", Replicas: replicas})
 	testkit.Must(t, err)
-	testkit.Must(t, natsstore.Create(t.Context(), js, name, "edge"))
+	testkit.Must(t, objectstest.CreateInNATS(t.Context(), js, name, "edge"))
 	return js
 }
 

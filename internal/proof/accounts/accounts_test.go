@@ -20,6 +20,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/internal/testkit/nodetest"
+	"github.com/typedfold/fold/internal/testkit/objectstest"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/fleet"
 	"github.com/typedfold/fold/runtime/kv"
@@ -127,7 +128,7 @@ func testEveryFeature(t *testing.T, v natstest.Version) {
 	testkit.Must(t, err)
 	testkit.Must(t, session.Close(ctx))
 
-	testkit.Must(t, natsstore.Create(ctx, s.app, "test-artifacts", "test"))
+	testkit.Must(t, objectstest.CreateInNATS(ctx, s.app, "test-artifacts", "test"))
 	store, err := natsstore.Open(s.app, "test-artifacts", objects.Options{})
 	testkit.Must(t, err)
 	testkit.Must(t, store.Put(ctx, "a", strings.NewReader(strings.Repeat("x", 1<<20))))

@@ -26,6 +26,7 @@ import (
 	"github.com/typedfold/fold/internal/node/natsstore"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/internal/testkit/objectstest"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -164,7 +165,7 @@ func (l *layout) uploadStaysAtItsSite() {
 		testkit.Must(l, err)
 		l.Cleanup(nc.Close)
 		js, err := jetstream.New(nc)
-		testkit.Must(l, errors.Join(err, natsstore.Create(l.ctx(), js, "backup", "edge")))
+		testkit.Must(l, errors.Join(err, objectstest.CreateInNATS(l.ctx(), js, "backup", "edge")))
 		sites = append(sites, js)
 	}
 	s, err := natsstore.Open(sites[0], "backup", objects.Options{})
@@ -177,7 +178,7 @@ func (l *layout) uploadStaysAtItsSite() {
 	}
 
 	// An upload to the hub's store reaches it, and no site's.
-	testkit.Must(l, natsstore.Create(l.ctx(), l.js, "backup", "edge"))
+	testkit.Must(l, objectstest.CreateInNATS(l.ctx(), l.js, "backup", "edge"))
 	hub, err := jetstream.NewWithDomain(sites[0].Conn(), "hub")
 	testkit.Must(l, err)
 	s, err = natsstore.Open(hub, "backup", objects.Options{})

@@ -25,6 +25,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/internal/testkit/nodetest"
+	"github.com/typedfold/fold/internal/testkit/objectstest"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/fleet"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -95,7 +96,7 @@ func newGuard(t *testing.T, url, user, roles, prefix string) *guard {
 	info, err := g.bucket.Info(testkit.Context(t))
 	testkit.Must(t, err)
 	testkit.Must(t, heal.PermitFor(info).Write(testkit.Context(t), g.js, "test"))
-	testkit.Must(t, natsstore.Create(testkit.Context(t), g.js, "test-artifacts", "test"))
+	testkit.Must(t, objectstest.CreateInNATS(testkit.Context(t), g.js, "test-artifacts", "test"))
 	testkit.Must(t, g.store.Put(testkit.Context(t), "a", strings.NewReader(strings.Repeat("x", 1<<17))))
 	_, err = g.js.CreateKeyValue(testkit.Context(t), jetstream.KeyValueConfig{Bucket: "test-turns"})
 	testkit.Must(t, err)

@@ -20,10 +20,10 @@ import (
 	"github.com/typedfold/fold/internal/nats/natsperm"
 	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/internal/node/heal"
-	"github.com/typedfold/fold/internal/node/natsstore"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/internal/testkit/nodetest"
+	"github.com/typedfold/fold/internal/testkit/objectstest"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/artifact/transport"
 	"github.com/typedfold/fold/runtime/kv"
@@ -240,7 +240,7 @@ func (readOnly) Put(context.Context, string, io.Reader) error { return objects.E
 func TestExportFailureEndsWhenAPeerHasExported(t *testing.T) {
 	p := parallelPeers(t)
 	p.put(0, 3)
-	testkit.Must(t, natsstore.Create(testkit.Context(t), p.js, "test-artifacts", "test"))
+	testkit.Must(t, objectstest.CreateInNATS(testkit.Context(t), p.js, "test-artifacts", "test"))
 	failing := p.node(t.TempDir(), fold.Artifacts(readOnly{p.store}))
 	p.failure(failing, "export", "access denied")
 	p.node(t.TempDir())
@@ -276,7 +276,7 @@ func (s trickling) Put(ctx context.Context, key string, r io.Reader) error {
 func TestSlowExportShowsItsProgress(t *testing.T) {
 	p := parallelPeers(t)
 	p.put(0, 3)
-	testkit.Must(t, natsstore.Create(testkit.Context(t), p.js, "test-artifacts", "test"))
+	testkit.Must(t, objectstest.CreateInNATS(testkit.Context(t), p.js, "test-artifacts", "test"))
 	slow := trickling{p.store, make(chan struct{}, 1)}
 	defer close(slow.signals)
 	slow.signals <- struct{}{}

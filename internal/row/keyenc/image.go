@@ -19,9 +19,6 @@ type Image struct {
 // not fit k, and for ENUM_NAME, which needs Image.Names.
 func InImage(e Encoding, k Kind, token string) bool { return Image{Enc: e, Kind: k}.Contains(token) }
 
-// SampleToken returns a short, preferably alphanumeric token of the image, or false if it is empty.
-func SampleToken(e Encoding, k Kind) (string, bool) { return Image{Enc: e, Kind: k}.Sample() }
-
 // witnesses are short tokens that most pairs of images share. Trying them avoids the search.
 var witnesses = [...]string{"a", "0", "a0", "00", "pa0", "00000000", "pa0000000000"}
 
@@ -43,7 +40,7 @@ func Common(a, b Image) (string, bool) {
 	return shortest(x, y, plainBytes+"-_=/")
 }
 
-// Sample is like SampleToken for m.
+// Sample returns a short, preferably alphanumeric token of the image, or false if it is empty.
 func (m Image) Sample() (string, bool) { return Common(m, m) }
 
 // Contains reports whether token is in the image.

@@ -401,8 +401,8 @@ func TestNoImage(t *testing.T) {
 			t.Errorf("%v: %q", m, w)
 		}
 	}
-	if w, ok := SampleToken(EncESC, KindString); w != "a" || !ok || !InImage(EncESC, KindString, w) {
-		t.Errorf("SampleToken: %q, %v", w, ok)
+	if w, ok := (Image{Enc: EncESC, Kind: KindString}).Sample(); w != "a" || !ok || !InImage(EncESC, KindString, w) {
+		t.Errorf("the sample is %q, %v; want a, true", w, ok)
 	}
 	for k := KindString; k <= KindTail; k++ {
 		if !k.Default().Fits(k) || strings.HasPrefix(k.String(), "kind(") {

@@ -30,7 +30,8 @@ func TestVerbsTakeAStoreInNATS(t *testing.T) {
 	testkit.Must(t, err)
 	_, err = w.js.CreateObjectStore(testkit.Context(t), jetstream.ObjectStoreConfig{Bucket: "test-artifacts"})
 	testkit.Must(t, err)
-	testkit.Must(t, objectstest.CreateInNATS(testkit.Context(t), w.js, "test-artifacts", "test")) // it leaves them as they are
+	// This leaves them as they are.
+	testkit.Must(t, objectstest.CreateInNATS(testkit.Context(t), w.js, "test-artifacts", "test"))
 
 	holdsAll(t, w.expect(t, 0, "export", path, "--publish", url, "--key", "test"), "It is the newest one")
 	holdsAll(t, w.expect(t, 0, "artifacts", url, "--key", "test", "--bucket", "test"), "0000000000000003-")

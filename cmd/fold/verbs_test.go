@@ -107,6 +107,27 @@ func TestNewestGoodGeneration(t *testing.T) {
 	}
 }
 
+// A hand-over leaves its pointer behind.
+func TestARemovedArtifactDoesNotHideAnEarlierOne(t *testing.T) {
+	w, s := newWorld(t, natskv.BucketConfig{}, natstest.Options{}), newShelf(t)
+	var names []string
+	for _, key := range []string{"a", "b"} {
+		w.put(t, key)
+		path, _ := w.fold(t, storeLog)
+		names = append(names, w.publish(t, s, path).Artifact.Name)
+	}
+	for _, file := range testkit.Value(filepath.Glob(filepath.Join(s.dir, "node", "a.*", names[1]+".*"))) {
+		testkit.Must(t, os.Remove(file))
+	}
+
+	for _, verb := range []string{"artifacts", "verify"} {
+		r := run(t, nil, verb, s.url, "--key", "node/a")
+		if r.code != cli.ExitOK || strings.Contains(r.out, names[1]) {
+			t.Errorf("fold %s exits with %d and prints %s%s; want 0, and only %s", verb, r.code, r.out, r.err, names[0])
+		}
+	}
+}
+
 func TestArtifactsAreListed(t *testing.T) {
 	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
 	s := newShelf(t)

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -173,11 +174,28 @@ func (f *verifyFlags) download(ctx context.Context, env func(string) string, url
 	return to, t.Download(ctx, g.Manifest, to, anyStoreKind())
 }
 
+// currentGeneration returns the pointer's generation. If that was removed, it returns the newest that remains.
+func currentGeneration(ctx context.Context, t *transport.Transport) (g transport.Generation, ok bool, err error) {
+	if g, ok, err = t.Pointer(ctx); !ok || err != nil {
+		return g, ok, err
+	}
+	all, err := t.Manifests(ctx, protocol.Position{})
+	switch {
+	case err != nil: // the user may lack the right to list
+		return g, true, nil
+	case slices.ContainsFunc(all, func(g transport.Generation) bool { return g.Current }):
+		return g, true, nil
+	case len(all) > 0:
+		return all[0], true, nil
+	}
+	return g, false, nil
+}
+
 // findGeneration returns the named generation, or the current one if name is empty.
 func findGeneration(ctx context.Context, t *transport.Transport, key, name string) (g transport.Generation, err error) {
 	ok := false
 	if name == "" {
-		if g, ok, err = t.Pointer(ctx); err != nil {
+		if g, ok, err = currentGeneration(ctx, t); err != nil {
 			return g, err
 		}
 	} else {

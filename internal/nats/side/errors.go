@@ -110,11 +110,16 @@ func (s *Set) notCreated(k Kind, c *jetstream.StreamConfig, err error) error {
 	if limit == "" {
 		return fmt.Errorf("create bucket %q: %w", s.bucket(k), err)
 	}
+	hint := "make room in the account; to see its limits, run: " + s.command("check")
+	if limit == "Placement" && c.Replicas > 1 {
+		hint = "raise the servers' max_file_store or max_ha_assets; or, to do without replicas, run: " +
+			s.command("check", "--fix", "--replicas", "1")
+	}
 	return &Error{
 		Limit: limit,
 		text: fmt.Sprintf("bucket %q, for %s, can't be created with %d bytes and %s (%s): %v",
 			s.bucket(k), k.Purpose(), c.MaxBytes, replicasText(c.Replicas), limit, err),
-		hint:    "make room in the account; to see its limits, run: " + s.command("check"),
+		hint:    hint,
 		matches: []error{ErrNoRoom, err},
 	}
 }

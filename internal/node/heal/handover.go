@@ -39,8 +39,13 @@ func handOverLife(storeBytes uint64, isUrgent bool) time.Duration {
 	return min(time.Minute+time.Duration(storeBytes>>16)*time.Second, time.Hour)
 }
 
-// lastingHandOvers is how many hand-overs of a scope get the longer life. It bounds the room that a rollout takes.
-const lastingHandOvers = 3
+// surplusHandOvers returns the hand-overs that are over a minute old, and not among the latest three. Their early
+// removal bounds the room that a rollout takes. Names don't tell the order, since several may have one revision.
+func surplusHandOvers(began map[string]time.Time, now time.Time) []string {
+	names := slices.SortedFunc(maps.Keys(began), func(a, b string) int { return began[a].Compare(began[b]) })
+	older := names[:max(len(names)-3, 0)]
+	return slices.DeleteFunc(older, func(name string) bool { return now.Sub(began[name]) < time.Minute })
+}
 
 // remover is the task that removes the hand-overs of the node's scope.
 type remover struct {
@@ -66,10 +71,10 @@ func (r *remover) run(ctx context.Context) (task.Next, error) {
 		}
 	}
 
-	names := slices.Sorted(maps.Keys(r.standing)) // by revision
-	for i, name := range names {
-		isSurplus := i < len(names)-lastingHandOvers
-		if time.Since(r.standing[name]) < handOverLife(r.exportBytes(), isSurplus || r.hasPurged(name)) {
+	surplus := surplusHandOvers(r.standing, time.Now())
+	for name, began := range r.standing {
+		isUrgent := slices.Contains(surplus, name) || r.hasPurged(name)
+		if time.Since(began) < handOverLife(r.exportBytes(), isUrgent) {
 			continue
 		}
 		if err := r.remove(ctx, name); err != nil && !isOutOfReach(err) { // or the node is only a restorer

@@ -216,8 +216,8 @@ func (e *exporter) inventory(ctx context.Context, now time.Time) (all []stored, 
 		for _, a := range some {
 			a.pointer, a.worth = n.name, e.worthOf(ctx, a, s, n, info, now.Sub(a.written))
 			isPublished := listed[manifestKey(key, a.name)] && !listed[handOverMarks(s)+a.name]
-			if isPublished && e.handsOver() { // it may be somebody's backup, so it goes last
-				a.worth = max(a.worth, orphaned)
+			if isPublished && e.handsOver() { // it may be somebody's backup
+				a.worth = needed
 			}
 			all = append(all, a)
 		}

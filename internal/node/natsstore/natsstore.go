@@ -28,7 +28,7 @@ import (
 
 var bucketName = regexp.MustCompile(`^[\w-]{1,250}$`)
 
-// Open returns the store with the name. It does not contact the server, and creates nothing; see [Create].
+// Open returns the store with the name. It does not contact the server, and creates nothing.
 func Open(js jetstream.JetStream, name string, o objects.Options) (*objects.Guarded, error) {
 	s, err := newStore(js, name)
 	if err != nil {

@@ -163,6 +163,21 @@ func replicated(info *jetstream.StreamInfo) bool {
 	return c.Leader != "" && len(c.Replicas)+1 == max(info.Config.Replicas, 1) && !slices.ContainsFunc(c.Replicas, behind)
 }
 
+// hasQuorum reports whether most replicas of a stream are current. That is all that a new stream can wait for, since
+// a replica on a server that was just killed has never answered, and so does not look silent.
+func hasQuorum(info *jetstream.StreamInfo) bool {
+	if !jsapi.Clustered(info) {
+		return true
+	}
+	current := 1 // the leader
+	for _, r := range info.Cluster.Replicas {
+		if r.Current {
+			current++
+		}
+	}
+	return info.Cluster.Leader != "" && 2*current > info.Config.Replicas
+}
+
 // isDown reports whether a replica is offline or silent. A cluster takes minutes to mark a server that was killed as offline.
 func isDown(r *jetstream.PeerInfo) bool {
 	const silence = 10 * time.Second

@@ -292,7 +292,7 @@ func (b *Bucket) createMirror(ctx context.Context, c config, want Settings) erro
 	if err != nil {
 		return fmt.Errorf("create %v: %w", b, err)
 	}
-	return b.await(ctx, "the mirror's replicas", replicated)
+	return b.await(ctx, "the mirror's replicas", hasQuorum)
 }
 
 // bucketConfig returns c as package natskv takes it, so that the command and fold.CreateBucket make the same bucket.

@@ -21,7 +21,7 @@ import (
 
 // shipped returns a list of subjects in deploy/nats/leaf.conf.
 func shipped(t *testing.T, name string) (subjects []string) {
-	text, err := os.ReadFile("../../../../deploy/nats/leaf.conf")
+	text, err := os.ReadFile("../../../deploy/nats/leaf.conf")
 	testkit.Must(t, err)
 	_, rest, _ := strings.Cut(string(text), name+":")
 	list, _, _ := strings.Cut(rest, "\n")

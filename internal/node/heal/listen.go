@@ -108,6 +108,9 @@ func (e *exporter) accept(ctx context.Context, name string, from place) (r reply
 			r.text = failingText
 			break
 		}
+		if from == nowhere && e.lacksRoom() {
+			r.refusal = noRoomText
+		}
 		offer(e.requests, exportRequest{name: name, lasts: from == inNATS})
 		e.wakeRounds.Notify()
 	}

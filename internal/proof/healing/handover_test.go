@@ -301,6 +301,31 @@ func TestANewNodeWaitsForAStoreThatIsTooLarge(t *testing.T) {
 	})
 }
 
+func TestANewNodeWaitsWhileNATSHasNoRoomForAHandOver(t *testing.T) {
+	withPlainFleet(t, "max_file: 20MB", func(f *plainFleet, first *itemDB) {
+		noise := make([]byte, 200<<10)
+		random := rand.NewChaCha8([32]byte{})
+		for group := range 10 {
+			_, _ = random.Read(noise)
+			f.put(first, fmt.Sprint("large", group), 1, fmt.Sprintf("%x", noise))
+		}
+		f.age()
+		testkit.Value(f.js.CreateStream(f.ctx, jetstream.StreamConfig{Name: "orders", MaxBytes: 17 << 20}))
+
+		second := f.open(f.TempDir())
+		time.Sleep(5 * time.Minute)
+		f.wantReady(second.Node, false)
+		if hint := second.Status().LacksRowsHint; !strings.Contains(hint, "make room") {
+			f.Errorf("the hint is %q, want the advice to make room", hint)
+		}
+
+		testkit.Must(f.T, f.js.DeleteStream(f.ctx, "orders"))
+		time.Sleep(5 * time.Minute)
+		f.wantRows(second, 13)
+		f.wantReady(second.Node, true)
+	})
+}
+
 func TestANodeWaitsUntilNoPeerHasTheRows(t *testing.T) {
 	withPlainFleet(t, fewStreams, func(f *plainFleet, first *itemDB) {
 		f.age()

@@ -250,8 +250,8 @@ func (e *lackError) Hint() string {
 	if e.place == nowhere {
 		keep = "deploy the nodes with fold.Artifacts(), or " + keep
 	}
-	if e.Why == noRoomText {
-		keep = "make room in the NATS account, whose limits `fold bucket check " + e.bucket + "` shows"
+	if e.Why == failedText {
+		keep = "look for \"export round failed\" in the logs of the ready nodes, and follow its hint"
 	}
 	return "to keep those rows, " + keep + "; if rows should end when the bucket evicts them, " +
 		"deploy the nodes with on_age_out: ON_AGE_OUT_DROP on their tables"

@@ -109,7 +109,7 @@ func (e *exporter) accept(ctx context.Context, name string, from place) (r reply
 			break
 		}
 		if from == nowhere && e.lacksRoom() {
-			r.refusal = noRoomText
+			r.refusal = failedText
 		}
 		offer(e.requests, exportRequest{name: name, lasts: from == inNATS})
 		e.wakeRounds.Notify()

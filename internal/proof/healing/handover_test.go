@@ -315,14 +315,37 @@ func TestANewNodeWaitsWhileNATSHasNoRoomForAHandOver(t *testing.T) {
 		second := f.open(f.TempDir())
 		time.Sleep(5 * time.Minute)
 		f.wantReady(second.Node, false)
-		if hint := second.Status().LacksRowsHint; !strings.Contains(hint, "make room") {
-			f.Errorf("the hint is %q, want the advice to make room", hint)
+		if hint := second.Status().LacksRowsHint; !strings.Contains(hint, "export round failed") {
+			f.Errorf("the hint is %q, want it to name the peer's message", hint)
 		}
 
 		testkit.Must(f.T, f.js.DeleteStream(f.ctx, "orders"))
 		time.Sleep(5 * time.Minute)
 		f.wantRows(second, 13)
 		f.wantReady(second.Node, true)
+	})
+}
+
+func TestANewNodeWaitsWhateverMakesAHandOverFail(t *testing.T) {
+	withPlainFleet(t, "", func(f *plainFleet, first *itemDB) {
+		f.age()
+		f.wantRows(f.open(f.TempDir()), 3) // this creates the streams
+		time.Sleep(5 * time.Minute)
+		config := testkit.Value(f.js.Stream(f.ctx, "KV_edge-artifacts")).CachedInfo().Config
+		resize := func(largest int32) {
+			config.MaxMsgSize = largest
+			testkit.Value(f.js.UpdateStream(f.ctx, config))
+		}
+
+		resize(1)
+		third := f.open(f.TempDir())
+		time.Sleep(5 * time.Minute)
+		f.wantReady(third.Node, false)
+
+		resize(-1)
+		time.Sleep(5 * time.Minute)
+		f.wantRows(third, 3)
+		f.wantReady(third.Node, true)
 	})
 }
 

@@ -252,6 +252,9 @@ func (e *lackError) Hint() string {
 	}
 	if e.Why == failedText {
 		keep = "look for \"export round failed\" in the logs of the ready nodes, and follow its hint"
+		if e.Incomplete {
+			keep += ", and then run " + export + ", where STORE is a ready node's directory"
+		}
 	}
 	return "to keep those rows, " + keep + "; if rows should end when the bucket evicts them, " +
 		"deploy the nodes with on_age_out: ON_AGE_OUT_DROP on their tables"

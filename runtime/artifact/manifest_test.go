@@ -225,7 +225,8 @@ func TestManifestsRefused(t *testing.T) {
 		"absolute": file(`/data/sub/a`), "traversal": file(`data/../a`), "out": file(`../data/a`), "dot": file(`data/./a`),
 		"elsewhere": file(`dato/a`), "not below": file(`data`), "the folder": file(`data/`), "double slash": file(`data//a`),
 		"the manifest": file(ManifestName), "backslash": file(`data\\a`), "backslash inside": file(`data/a\\..\\..\\b`),
-		"control": file(`data/a\u0000b`), "line": file(`data/a\nb`), "colon": file(`data/c:x`), "too long": file("data/" + strings.Repeat("a", maxPath)),
+		"control": file(`data/a\u0000b`), "line": file(`data/a\nb`), "colon": file(`data/c:x`),
+		"too long":      file("data/" + strings.Repeat("a", maxPath)),
 		"the same path": file(`data/000002.sst`), "a folder too": file(`data/000002.sst/a`), "empty": file(``), "up at the end": file(`data/..`),
 	} {
 		m, err := Parse([]byte(text))

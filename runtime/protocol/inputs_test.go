@@ -44,7 +44,9 @@ func TestNoDeadInputs(t *testing.T) {
 		First  uint64
 		Seen   bool
 	}
-	wantNoDeadInput(t, "listingIsTruth", []settings{{true, 2, false}, {false, 1, true}}, func(s settings) bool { return listingIsTruth(s.Evicts, s.First, s.Seen) })
+	wantNoDeadInput(t, "listingIsTruth", []settings{{true, 2, false}, {false, 1, true}}, func(s settings) bool {
+		return listingIsTruth(s.Evicts, s.First, s.Seen)
+	})
 	wantNoDeadInput(t, "ListingTruth", truthDomain(), truthInput.truth)
 	wantNoDeadInput(t, "HasEvicted", retentions(), HasEvicted)
 	wantNoDeadInput(t, "PlanRepair", planInputs(), PlanRepair)

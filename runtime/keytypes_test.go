@@ -65,7 +65,9 @@ func TestTimesRoundTrip(t *testing.T) {
 		}
 		wantTime := &timestamppb.Timestamp{Seconds: seconds, Nanos: max(nanos, -nanos)}
 		m := &judgev1.FilledKeys{Inner: &judgev1.FilledKeys_Inner{Note: "kept", Took: durationpb.New(5)}}
-		if err := errors.Join(setKeyField(m, f.Time("at", wantTime), 3), setKeyField(m, f.Span("took", wantSpan), 4, 1), f.Err()); err != nil {
+		if err := errors.Join(
+			setKeyField(m, f.Time("at", wantTime), 3), setKeyField(m, f.Span("took", wantSpan), 4, 1), f.Err(),
+		); err != nil {
 			t.Fatal(err)
 		}
 		if !proto.Equal(m.GetInner().GetTook(), wantSpan) || !proto.Equal(m.GetAt(), wantTime) || m.GetInner().GetNote() != "kept" {
@@ -77,7 +79,9 @@ func TestTimesRoundTrip(t *testing.T) {
 func TestSetKeyFieldOfTypes(t *testing.T) {
 	id := [16]byte{0xAB, 15: 1}
 	m := new(judgev1.FilledKeys)
-	if err := errors.Join(setKeyField(m, id, 1), setKeyField(m, id, 2), setKeyField(m, judgev1.Answer_ANSWER_NO, 5)); err != nil {
+	if err := errors.Join(
+		setKeyField(m, id, 1), setKeyField(m, id, 2), setKeyField(m, judgev1.Answer_ANSWER_NO, 5),
+	); err != nil {
 		t.Fatal(err)
 	}
 	if m.GetUuidText() != "ab000000-0000-0000-0000-000000000001" || string(m.GetUuidBytes()) != string(id[:]) || m.GetMode() != judgev1.Answer_ANSWER_NO {
@@ -164,7 +168,9 @@ func TestSetKeyField(t *testing.T) {
 		t.Errorf("set %v, want %v", m, want)
 	}
 	u := new(descriptorpb.UninterpretedOption)
-	if err := errors.Join(setKeyField(u, uint64(4), 4), setKeyField(u, int64(-5), 5), setKeyField(u, "\xFF", 7)); err != nil {
+	if err := errors.Join(
+		setKeyField(u, uint64(4), 4), setKeyField(u, int64(-5), 5), setKeyField(u, "\xFF", 7),
+	); err != nil {
 		t.Error(err)
 	}
 	if u.GetPositiveIntValue() != 4 || u.GetNegativeIntValue() != -5 || string(u.GetStringValue()) != "\xFF" {

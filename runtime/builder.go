@@ -12,6 +12,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/typedfold/fold/internal/follow/core"
 	"github.com/typedfold/fold/internal/follow/follower"
 	"github.com/typedfold/fold/internal/row/index"
 	"github.com/typedfold/fold/internal/row/migrate"
@@ -21,6 +22,9 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
+
+// corePlan hides the name of the field that a Builder embeds.
+type corePlan = core.Plan
 
 // Builder collects the tables of one bucket's fold. It is for one goroutine and one Start.
 //
@@ -39,7 +43,8 @@ type Builder struct {
 	// createBucket creates the bucket again, or is nil if the fold may not.
 	createBucket func(context.Context) error
 	// adopted is the result of adoptionReport.
-	adopted *RepairReport
+	adopted  *RepairReport
+	corePlan //lint:ignore U1000 package core calls its method
 	// refoldRows is the number of rows that a migration checks per batch.
 	refoldRows int
 	// wholeSchema is true if a Binder registers every table, so that some may lie outside the scope.
@@ -201,6 +206,7 @@ func (b *Builder) start(ctx context.Context) (_ *Fold, err error) {
 	f.sink.describeMirrored(&cfg)
 	f.describeTransient(&cfg, b.createBucket)
 	f.describeTrimmed(&cfg)
+	cfg.HasPeers = core.HasPeers(b) && len(cfg.KeptTables) > 0
 	f.sink.describeRetries(&cfg)
 	if err := f.describeErasures(ctx, &cfg); err != nil {
 		return nil, fmt.Errorf("start the node of bucket %q: record the tables with secrets: %w", b.name, err)

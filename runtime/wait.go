@@ -217,6 +217,9 @@ func (f *Fold) waitError(err error) error {
 	if hint := Hint(err); hint != "" { // as of a denial, which the state would repeat
 		return fmt.Errorf("%w (%s)", err, hint)
 	}
+	if lack := f.follower.Lack(); lack != nil {
+		return fmt.Errorf("%w: %w (%s)", err, lack, Hint(lack))
+	}
 	if call := f.slowCall(); call != nil {
 		err = &slowHookError{table: call.hook.name, running: time.Since(call.began), err: err}
 	}

@@ -148,7 +148,7 @@ func findStores(ctx context.Context, use string, args []string) []string {
 	names := strings.Fields(use)[1:]
 	for i := range min(len(args), len(names)) {
 		switch names[i] {
-		case "DIR", "DIR|URL", "A", "B":
+		case "DIR", "[DIR]", "DIR|URL", "A", "B":
 			args[i] = place.Find(ctx, args[i])
 		}
 	}

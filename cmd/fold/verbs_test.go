@@ -107,7 +107,7 @@ func TestNewestGoodGeneration(t *testing.T) {
 	}
 }
 
-// A hand-over leaves its pointer behind.
+// An artifact that has made room for another leaves its pointer behind.
 func TestARemovedArtifactDoesNotHideAnEarlierOne(t *testing.T) {
 	w, s := newWorld(t, natskv.BucketConfig{}, natstest.Options{}), newShelf(t)
 	var names []string

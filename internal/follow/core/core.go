@@ -39,3 +39,17 @@ func SetStrict(f Fold) { f.parts().strict.Store(true) }
 
 // IsStrict reports whether [SetStrict] was called for the fold.
 func IsStrict(f Fold) bool { return f.parts().strict.Load() }
+
+// Plan is embedded by the builder of a fold, as Parts is by the fold.
+type Plan struct{ hasPeers bool }
+
+func (p *Plan) plan() *Plan { return p }
+
+// Builder is a value that embeds Plan.
+type Builder interface{ plan() *Plan }
+
+// SetHasPeers sets follower.Config.HasPeers, for a fold that has a table which keeps evicted rows.
+func SetHasPeers(b Builder) { b.plan().hasPeers = true }
+
+// HasPeers reports whether [SetHasPeers] was called for the builder.
+func HasPeers(b Builder) bool { return b.plan().hasPeers }

@@ -244,7 +244,7 @@ func (f *Follower) awaitArtifacts() {
 // has been tried now.
 func (f *Follower) tryArtifacts(tried string) string {
 	s := f.Status()
-	if s.PendingAudit.Why == 0 || !s.Cursor.SeenEvicting || !f.HasSource() || f.audits.running.Load() {
+	if s.PendingAudit.Why == 0 || !s.Cursor.SeenEvicting || f.audits.running.Load() {
 		return tried
 	}
 

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/typedfold/fold/internal/follow/kept"
 	"github.com/typedfold/fold/internal/follow/machine"
 	"github.com/typedfold/fold/internal/kv/parting"
 	"github.com/typedfold/fold/internal/store/safety"
@@ -58,8 +59,10 @@ type Config struct {
 	Accepts func(*kv.Update) bool
 	// Keeps reports whether a key is of a table that keeps its evicted rows. It is nil for a fold without tables.
 	Keeps func(key string) bool
-	// KeptTables has the key patterns of those tables.
-	KeptTables []string
+	// KeptTables has those tables.
+	KeptTables []kept.Table
+	// HasPeers is true if somebody makes an Attempt whenever Status.Filling is true.
+	HasPeers bool
 	// Safety keeps a copy of the store from before a recovery. IsSecret reports whether a key's table has secrets. Both
 	// may be nil.
 	Safety   *safety.Keeper

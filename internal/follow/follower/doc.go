@@ -21,6 +21,7 @@
 // A repair (repair.go), an audit (audit.go) and the sweeper (sweep.go) compare the store with the log in the background.
 // The poller (repair.go, purges.go) reads the log's settings and counts, and asks for audits. None of them writes to the store. They
 // send their changes to the loop (inject.go) and wait for the commit, so hooks, indexes and counts treat those like any update.
+// So does an attempt to get evicted rows from the peers (fill.go, pages.go), which runs on its caller's goroutine.
 //
 // # Invariants
 //

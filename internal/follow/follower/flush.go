@@ -154,15 +154,14 @@ func (f *Follower) noteCommit(flush machine.Flush) {
 	newest := f.newestRow.Load()
 	for _, b := range f.flush.batches {
 		for i := range b.Updates {
-			u := &b.Updates[i]
-			newest = max(newest, u.Version.Seq())
-			if u.Op == kv.OpPurge && f.cfg.IsSecret != nil && f.cfg.IsSecret(u.Key) {
-				f.purgedSecret.Store(newest)
-			}
+			newest = max(newest, b.Updates[i].Version.Seq())
 		}
 	}
 	f.newestRow.Store(newest)
-	maySettle := f.cfg.Repair.Mode == repair.Continue && flush.PendingAudit.Why != 0 && f.HasSource()
+	takesArtifacts := f.cfg.Repair.Mode == repair.Continue && f.cfg.Repair.Source != nil
+	takesPages := f.cfg.HasPeers && layout.Doubt(flush.PendingAudit) != 0 &&
+		f.policy(f.Retention(), flush.Cursor).HasKeptRows()
+	maySettle := (takesArtifacts && flush.PendingAudit.Why != 0) || takesPages || f.fill.paging.Load() > 0
 	mayReread := f.mirrors() && f.audits.running.Load()
 	f.deletes.committed(f.flush.batches, flush.Cursor.Revision(), maySettle || mayReread)
 	if f.sweeper == nil {
@@ -195,6 +194,8 @@ func (f *Follower) settledAt(cursor kv.Cursor) uint64 {
 func (f *Follower) flushCommitted(c machine.Committed) {
 	w := &f.flush
 	f.draft.flushed, f.draft.Settled = max(f.draft.flushed, w.lastID), f.settledAt(c.Flush.Cursor)
+	f.fill.settled = max(f.fill.settled, f.m.Doubts().LimitSettled(f.draft.Settled))
+	f.draft.bytes += uint64(c.Flush.Bytes)
 	f.draft.updates, f.consistency.committing = f.draft.updates+uint64(c.Flush.Updates), false
 	if f.draft.Settled < w.replacedAt && f.watch != nil && f.watch.whole != nil {
 		f.watch.whole.Require(w.replacedAt) // the watch knows nothing of omitted values

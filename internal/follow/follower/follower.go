@@ -59,9 +59,7 @@ type Follower struct {
 	deletes   recentDeletes
 	sweeper   *sweeper // nil if no row can expire
 
-	lack         atomic.Pointer[kept.Lack]
-	purgedSecret atomic.Uint64
-	boundedTo    atomic.Pointer[layout.BoundedTo]
+	boundedTo atomic.Pointer[layout.BoundedTo]
 	// resumed is true if the store had a cursor at the start.
 	resumed          bool
 	connectionClosed atomic.Bool
@@ -95,6 +93,7 @@ type Follower struct {
 
 	transience transientRecord
 	safety     safetyState
+	fill       fillState
 
 	refill     refillSearch              // belongs to the running repair
 	backlogDue atomic.Pointer[time.Time] // see expectBacklog
@@ -153,9 +152,6 @@ func New(cfg Config) *Follower {
 		f.repairer = cfg.NewRepairer(injector{f: f})
 	} else if cfg.Limits.CanRepair {
 		f.repairer, f.storePath = f.newRepairer(injector{f: f}), cfg.Store.Info().Path
-	}
-	if source, ok := cfg.Repair.Source.(attachedSource); ok {
-		source.Attach(f)
 	}
 	f.ctx, f.cancel = context.WithCancel(context.Background())
 	return f
@@ -303,7 +299,10 @@ func (f *Follower) opened(ow *openWatch) {
 	f.log.opened(ow.reading)
 	if ow.after.IsNone() {
 		f.draft.Head = 0 // the log may have been replaced
+		f.fill.startOver(kept.AtFirstLoad(info.Last))
+		f.fill.wasBounded.Store(false)
 	}
+	f.noteBounded(info)
 	f.draft.Head = max(f.draft.Head, info.Last)
 	if f.loading(f.m.Committed(), f.draft.Settled) {
 		f.loadTo = info.Last

@@ -26,7 +26,8 @@ func (f *Follower) caughtUp(e machine.CaughtUp) {
 		f.wg.Go(f.settle)
 	}
 	if e.Relisted {
-		f.wg.Go(f.checkRelist)
+		isRecorded := f.cfg.HasPeers && f.m.LostUpTo() != 0
+		f.wg.Go(func() { f.checkRelist(isRecorded) })
 	}
 }
 
@@ -46,6 +47,10 @@ func (f *Follower) checkHydrated() {
 	}
 	e := start.Applied{Settled: f.draft.Settled, Checked: f.m.Doubts().LimitSettled(f.draft.Settled), Goal: f.goal}
 	if f.starter().Step(e).Stage != start.CaughtUp {
+		return
+	}
+	f.draft.Loaded = true
+	if f.isFilling() {
 		return
 	}
 	cursor := f.m.Committed()

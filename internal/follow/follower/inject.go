@@ -30,6 +30,7 @@ type injection struct {
 	done     chan error
 
 	ofFirstLoad bool
+	page        *pageChanges // nil unless the changes come from a peer
 }
 
 func (i *injection) end(err error) {
@@ -77,11 +78,15 @@ func (f *Follower) prepareInjected() error {
 			if err != nil {
 				return fmt.Errorf("read the row before a repair's change: %w", err)
 			}
+			ok = (in.page == nil || in.page.admits(&f.deletes, &in.changes[i])) && ok
 			if ok && in.changes[i].Note != repair.NoNote {
 				in.notes = append(in.notes, &in.changes[i])
 			} else if ok {
 				b.Updates = append(b.Updates, in.changes[i].Update)
 			}
+		}
+		if in.page != nil {
+			in.notes = in.page.appendMarks(in.notes, b.Updates)
 		}
 		f.cfg.Handler.Parse(b, 0)
 		in.prepared = true

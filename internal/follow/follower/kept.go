@@ -1,29 +1,30 @@
 package follower
 
 import (
+	"context"
 	"strings"
 	"time"
 
 	"github.com/typedfold/fold/internal/follow/kept"
 	"github.com/typedfold/fold/internal/follow/machine"
 	"github.com/typedfold/fold/internal/kv/eviction"
+	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
-	"github.com/typedfold/fold/runtime/store"
 )
 
 // This file is about kept rows: those that the log has evicted, and that the store still has.
 
 // MayGetKeptRows reports whether the store may yet get rows that the log has already evicted. That is so until an open
 // watch has shown that no repair is needed, while the follower is far behind that watch, while a mirror lacks its
-// origin, and while a peer has named such a row. A pending audit does not count, since it can last for good.
+// origin, and until the peers have been asked. A pending audit does not count, since it can last for good.
 //
 // Call it before reading the store: a repair commits its rows before it ends.
 func (f *Follower) MayGetKeptRows() bool {
-	if f.Lack() != nil {
+	s, latest := f.Status(), f.log.latest.Load()
+	if s.Filling {
 		return true
 	}
-	s, latest := f.Status(), f.log.latest.Load()
-	policy := latest.policy().Remembering(s.Cursor)
+	policy := f.policy(latest.info.Retention, s.Cursor)
 
 	if s.Phase != machine.PhaseWatching {
 		settingsUnread := latest.at.IsZero()
@@ -48,44 +49,55 @@ func (f *Follower) KeepsRows() (keeps, known bool) {
 	}
 	latest := f.log.latest.Load()
 	known = !latest.at.IsZero()
-	return known && latest.policy().Remembering(f.Status().Cursor).HasKeptRows(), known
+	return known && f.Policy(latest.info.Retention).HasKeptRows(), known
 }
 
-// HasSource reports whether the fold uses artifacts, as of the latest reading.
-func (f *Follower) HasSource() bool {
-	if !eviction.IsStandby(f.cfg.Repair.Source) {
-		return f.cfg.Repair.Source != nil
+// Policy returns how a log with these settings evicts, with what the fold has seen of its earlier ones.
+func (f *Follower) Policy(r kv.Retention) eviction.Policy { return f.policy(r, f.Status().Cursor) }
+
+func (f *Follower) policy(r kv.Retention, cursor kv.Cursor) eviction.Policy {
+	return eviction.Of(r).Remembering(cursor).OnceBounded(f.fill.wasBounded.Load())
+}
+
+// noteBounded records a reading that makes fillState.wasBounded true, and reports whether it is the first.
+func (f *Follower) noteBounded(log kv.LogInfo) (first bool) {
+	policy := eviction.Of(log.Retention)
+	return f.cfg.Owned == nil && policy.Bounded() && policy.HasEvicted() && !f.fill.wasBounded.Swap(true)
+}
+
+// Reading returns the latest reading of the log, and when it arrived. That time is zero if there is none.
+func (f *Follower) Reading() (kv.LogInfo, time.Time) {
+	latest := f.log.latest.Load()
+	return latest.info, latest.at
+}
+
+// ReadLog takes a new reading.
+func (f *Follower) ReadLog(ctx context.Context) (kv.LogInfo, error) {
+	r, err := f.readLog(ctx)
+	if err != nil {
+		return kv.LogInfo{}, err
 	}
-	keeps, _ := f.KeepsRows()
-	return keeps
+	return r.info, nil
 }
 
-// TablePatterns returns the key patterns of the tables that keep evicted rows, and of those that drop them.
-func (f *Follower) TablePatterns() (kept, dropped []string) {
-	return f.cfg.KeptTables, strings.Fields(f.cfg.MirroredID)
+// Committed returns how many updates the follower has committed, and their size.
+func (s *Status) Committed() (updates, bytes uint64) { return s.updates, s.bytes }
+
+// IsWatching reports whether a watch is open on the log that the rows come from.
+func (s *Status) IsWatching() bool {
+	return s.Phase == machine.PhaseWatching && s.watch != nil && !s.logChanged
 }
 
-// StoresRow reports whether the store keeps an evicted row at key. It does so for a key of no table too, unless some
-// table drops its rows.
-func (f *Follower) StoresRow(key string) bool { return f.cfg.Tables.KindOf(key) == protocol.RowKept }
+// KeptTables returns the tables that keep evicted rows.
+func (f *Follower) KeptTables() []kept.Table { return f.cfg.KeptTables }
 
-// LacksRow reports whether a table would keep a row at key, and the store is known to have none.
-func (f *Follower) LacksRow(key string) bool {
-	if f.cfg.Keeps == nil || !f.cfg.Keeps(key) || !f.cfg.Scope.Contains(key) {
-		return false
-	}
-	_, found, err := store.RowHeader(f.cfg.Store, key)
-	return !found && err == nil
+// DroppedPatterns returns the key patterns of the tables that drop evicted rows.
+func (f *Follower) DroppedPatterns() []string { return strings.Fields(f.cfg.MirroredID) }
+
+// StoresRow reports whether the store keeps an evicted row at key. It does so for a key of no table too.
+func (f *Follower) StoresRow(key string) bool {
+	return f.cfg.Tables.KindOf(key) != protocol.RowMirrored
 }
 
-// attachedSource is a repair.Source that works with its follower.
-type attachedSource interface{ Attach(*Follower) }
-
-// SetLack records that a peer keeps rows which the store lacks. nil ends that.
-func (f *Follower) SetLack(l *kept.Lack) { f.lack.Store(l) }
-
-// Lack returns what SetLack has recorded.
-func (f *Follower) Lack() *kept.Lack { return f.lack.Load() }
-
-// PurgedSecret returns the revision of the last purge of a secret that this follower has committed, or 0.
-func (f *Follower) PurgedSecret() uint64 { return f.purgedSecret.Load() }
+// PurgeSeen returns layout.Facts.PurgeSeen.
+func (f *Follower) PurgeSeen() uint64 { return f.log.purgeSeen.get() }

@@ -127,9 +127,9 @@ func (e *lostBucketError) Unwrap() error { return e.error }
 // Hint returns advice for the operator.
 func (e *lostBucketError) Hint() string { return e.hint }
 
-// KeepsRowsOfLostBucket reports whether the fold would refuse a new bucket until an operator permits it.
+// KeepsRowsOfLostBucket reports whether the fold would refuse a new bucket until that has been filled again.
 func (f *Follower) KeepsRowsOfLostBucket() bool {
-	return f.cfg.Owned == nil && !f.cfg.Repair.AdoptNewLog && !f.inMemory()
+	return f.cfg.Owned == nil && !f.cfg.Repair.AdoptNewLog
 }
 
 // ExplainLostBucket adds a hint to an error that says that the bucket is missing, if the fold has followed that. Any

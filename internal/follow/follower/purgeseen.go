@@ -99,7 +99,7 @@ func (f *Follower) raisePurgeSeen(revision uint64, m *misses) (first bool) {
 func (d *purgeDetector) clearWithoutOldRows() error {
 	f := d.f
 	upTo := f.log.purgeSeen.get()
-	getsArtifacts := f.cfg.Repair.Source != nil && !eviction.IsStandby(f.cfg.Repair.Source) && !f.inMemory()
+	getsArtifacts := f.cfg.Repair.Source != nil && !f.inMemory()
 	if upTo == 0 || upTo == layout.AnyRevision || getsArtifacts {
 		return nil
 	}

@@ -21,13 +21,15 @@ const (
 	metaLoadDoubt = layout.MetaLoadDoubt
 	// metaLargeKeys holds the record of the bucket's LargeKeys, since a resumed watch does not see those rows again.
 	metaLargeKeys = "large-keys"
+	// metaWasBounded holds "1" if fillState.wasBounded is true.
+	metaWasBounded = "was-bounded"
 )
 
 // recordNames are the store's meta records that follow from the follower's state.
 var recordNames = [...]string{
 	store.MetaMirror, metaMirrored, layout.MetaLoading, store.MetaUnmarked, layout.MetaSettled, metaAging, metaCaughtUp,
 	metaLoadDoubt, metaLargeKeys, layout.MetaFloor, layout.MetaPurgeSeen,
-	layout.MetaEndsWithTTL, layout.MetaBoundedTo,
+	layout.MetaEndsWithTTL, layout.MetaBoundedTo, layout.MetaMissed, metaWasBounded,
 }
 
 // records holds their values in that order. "" is none.
@@ -82,11 +84,18 @@ func (f *Follower) load() (err error) {
 	f.transience = transientRecord{all: facts.Transient, known: facts.Transient, aging: stored[metaAging]}
 	f.abandoned = layout.LastConsumer(s)
 	f.watermark = layout.LastWatermark(s, facts.Log.CreatedUnixNano)
+	f.fill.wasBounded.Store(stored[metaWasBounded] != "")
+	if err := f.loadFill(facts); err != nil {
+		return err
+	}
 	return f.notes.load(s)
 }
 
 // loading reports whether a store at a cursor and a settled revision lacks part of what the log held at its first load.
 func (f *Follower) loading(cursor kv.Cursor, settled uint64) bool {
+	if f.fill.awaits {
+		return true
+	}
 	return cursor.IsNone() || cursor.Revision() < f.loadTo || !f.draft.Hydrated && settled < min(f.loadTo, f.goal)
 }
 
@@ -100,7 +109,7 @@ func (f *Follower) mirroredAt(cursor kv.Cursor) string {
 // recordsAt returns the records to commit with a cursor and a settled revision.
 func (f *Follower) recordsAt(cursor kv.Cursor, settled uint64) records {
 	doubts := f.m.Doubts()
-	var mirror, mirrored, loading, unmarked, belowCursor, loadDoubt, purgeSeen string
+	var mirror, mirrored, loading, unmarked, belowCursor, loadDoubt, purgeSeen, wasBounded string
 	if f.cfg.Tables.Mirror {
 		mirror = "1"
 	}
@@ -122,10 +131,13 @@ func (f *Follower) recordsAt(cursor kv.Cursor, settled uint64) records {
 	if cursor.SeenEvicting {
 		purgeSeen = layout.PurgeSeenRecord(f.log.purgeSeen.get())
 	}
+	if f.fill.wasBounded.Load() {
+		wasBounded = "1"
+	}
 	return records{
 		mirror, mirrored, loading, unmarked, belowCursor, f.agingRecord(), f.caughtUpRecord(cursor), loadDoubt,
 		bucket.LargeKeysOf(f.cfg.Watcher).Record(), layout.FloorRecord(f.log.getIdentity().Floor), purgeSeen,
-		f.cfg.EndingTables, f.boundedToRecord(),
+		f.cfg.EndingTables, f.boundedToRecord(), f.missedRecord(), wasBounded,
 	}
 }
 

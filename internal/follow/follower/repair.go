@@ -90,6 +90,9 @@ func (f *Follower) readLog(ctx context.Context) (*reading, error) {
 		f.post(recordsChanged{})
 	}
 	f.cfg.Parting.Read(info)
+	if f.noteBounded(info) {
+		f.post(recordsChanged{})
+	}
 	// Once a limit is removed, the rows that it evicted would look purged, to an audit and to a running repair.
 	if f.sawEviction(info) && !cursor.SeenEvicting {
 		f.post(input{machine.RetentionRead{Evicted: true}})
@@ -111,8 +114,9 @@ func Doubts(tables repair.Tables, why kv.AuditReason) kv.AuditReason {
 	return why
 }
 
-// checkRelist finds out whether a re-list that has ended may lack evicted values.
-func (f *Follower) checkRelist() {
+// checkRelist finds out whether a re-list that has ended may lack evicted values. isRecorded is true if the fold knows
+// that already, and up to where.
+func (f *Follower) checkRelist(isRecorded bool) {
 	r, err := f.readLog(f.ctx)
 	if err != nil {
 		return
@@ -125,6 +129,9 @@ func (f *Follower) checkRelist() {
 	}
 
 	why := Doubts(f.cfg.Tables, listingAudit(r.info))
+	if isRecorded && f.Policy(r.info.Retention).HasKeptRows() { // a peer may have supplied the values since
+		why = 0
+	}
 	f.post(input{machine.RetentionRead{AuditReasons: why, Head: r.info.Last, Whole: listingComplete(r.info)}})
 }
 
@@ -232,6 +239,7 @@ func (f *Follower) noteOutcome(out *repair.Outcome, report *repair.Report) {
 	f.countNewLog(out, report)
 	f.audits.loadDoubt = 0
 	f.log.firstNode.Store(out.FirstNode)
+	f.fill.restored = report.Artifact != ""
 	if out.Adopted {
 		f.log.purgeSeen.clear(layout.AnyRevision)
 	} else if report.Artifact != "" {

@@ -25,6 +25,11 @@ type Status struct {
 	Hydrated bool
 	// Resumed reports whether the store had a cursor at the start, and its first load was complete.
 	Resumed bool
+	// Loaded means that the fold has caught up with the log since the start, so that only Filling delays Hydrated.
+	Loaded bool
+	// Filling means that the store may lack evicted updates, and that no Attempt to get them has ended. AwaitsRows
+	// means that it is a new store, which an attempt must release.
+	Filling, AwaitsRows bool
 	// Starting means that it has resumed, is not hydrated yet, and has been making progress.
 	Starting bool
 	// Refused means that Starting has ended at a refusal by the server, and that it has not caught up since.
@@ -85,8 +90,10 @@ type Status struct {
 	adopting bool
 	logs     Logs
 
-	// updates counts the committed updates, and epoch is that of settle.Position.
-	updates, epoch uint64
+	// updates and bytes count the committed updates, and epoch is that of settle.Position.
+	updates, bytes, epoch uint64
+	// lostUpTo is that of the machine, and triedTo that of fillState.
+	lostUpTo, triedTo uint64
 	// See consistency.
 	consistent, repaired bool
 }
@@ -156,6 +163,8 @@ func (f *Follower) updateStatus() {
 	}
 	s.PendingAudit, s.Unproven = f.m.PendingAudit()
 	s.UnmarkedTo = f.m.Doubts().UnmarkedTo
+	s.Filling, s.AwaitsRows = f.isFilling(), f.fill.awaits
+	s.lostUpTo, s.triedTo = f.m.LostUpTo(), f.fill.triedTo
 	s.mirrorDoubted = f.m.Doubts().Mirrored
 	s.RoutineUntil = f.routineUntil(s)
 	f.updateConsistency(s)
@@ -193,7 +202,7 @@ func (p *published) set(s Status) {
 	if p.advanced != nil && (s.Cursor != old.Cursor || s.Settled != old.Settled || s.Hydrated != old.Hydrated || s.flushed != old.flushed ||
 		s.denied != old.denied || s.logChanged != old.logChanged || s.watch != old.watch || s.Failures != old.Failures ||
 		s.Resumable != old.Resumable || s.refusedPermit != old.refusedPermit || s.startAudit != old.startAudit ||
-		s.consistent != old.consistent || s.Audit != old.Audit) {
+		s.consistent != old.consistent || s.Audit != old.Audit || s.Filling != old.Filling || s.triedTo != old.triedTo) {
 		p.wake()
 	}
 	p.wakeTasks(old, &s)
@@ -282,7 +291,8 @@ func (p *published) wakeTasks(old, s *Status) {
 	}
 	failureChanged := s.Failures != old.Failures || (s.Err == nil) != (old.Err == nil) || s.logChanged != old.logChanged
 	loadChanged := s.Hydrated != old.Hydrated || s.CatchingUp != old.CatchingUp || (s.Cursor.Revision() == 0) != (old.Cursor.Revision() == 0)
-	if s.Phase != old.Phase || s.PendingAudit != old.PendingAudit || failureChanged || loadChanged {
+	fillChanged := s.Loaded != old.Loaded || s.Filling != old.Filling || (s.Unconfirmed == 0) != (old.Unconfirmed == 0)
+	if s.Phase != old.Phase || s.PendingAudit != old.PendingAudit || failureChanged || loadChanged || fillChanged {
 		p.tasks.Changed.Notify()
 	}
 }

@@ -65,8 +65,11 @@ func (f *Follower) Sync(ctx context.Context) error {
 			step = protocol.NextSyncStep(r.seen(begun, s))
 			return step != protocol.SyncWait, nil
 		})
-		if err != nil || step == protocol.SyncDone {
+		if err != nil {
 			return err
+		}
+		if step == protocol.SyncDone {
+			return f.AwaitFill(ctx)
 		}
 	}
 }

@@ -1,12 +1,12 @@
 // Package kept reads the rows that a bucket has evicted from the store of a node, for that node or for somebody who
 // asks it.
 //
-// A command asks for the keys that it has not found in the bucket. A new node asks whether a peer has rows that it
-// lacks. Package heal carries the questions and answers, in JSON.
+// A command asks for the keys that it has not found in the bucket, with a [Question]. A node that may have missed
+// evicted updates collects its peers' offers, and asks one of them for its rows, a [Page] at a time. This package has
+// the formats and the decisions, and package heal carries the messages.
 package kept
 
 import (
-	"context"
 	"time"
 
 	"github.com/typedfold/fold/internal/store/layout"
@@ -37,17 +37,23 @@ func Read(g store.Getter, key string, unmarkedTo uint64) (*Row, error) {
 	if raw == nil {
 		return nil, err
 	}
-	r, err := store.ParseRecord(raw)
+	row, err := rowOf(key, raw)
 	if err != nil {
 		return nil, err
 	}
 
-	row := &Row{Key: key, Value: r.Value, ContentType: r.ContentType, Revision: r.Version.Seq(), UnixNano: r.UnixNano}
 	row.Unconfirmed = marked || row.Revision <= unmarkedTo
 	if row.TTL, err = store.TTLOf(g, key, row.Revision); err != nil {
 		return nil, err
 	}
-	return row, nil
+	return &row, nil
+}
+
+// rowOf returns the row of an encoded record, without what the store has beside that. Its value aliases raw.
+func rowOf(key string, raw []byte) (Row, error) {
+	r, err := store.ParseRecord(raw)
+	row := Row{Key: key, Value: r.Value, ContentType: r.ContentType, Revision: r.Version.Seq(), UnixNano: r.UnixNano}
+	return row, err
 }
 
 // Update returns the put that the bucket had.
@@ -60,12 +66,3 @@ func (r *Row) Update() kv.Update {
 
 // Age returns how old the value is at a time of the server.
 func (r *Row) Age(now time.Time) time.Duration { return now.Sub(time.Unix(0, r.UnixNano)) }
-
-// Lack is what a peer has told a node: that it keeps rows which the node lacks, and can't hand them over.
-type Lack struct {
-	// Err says so, and has a hint.
-	Err error
-	// Find returns one of those rows that has one of the keys or prefixes, and that matters. It returns "" if there is
-	// none, or if no peer answers.
-	Find func(ctx context.Context, keys, prefixes []string, matters func(key string) bool) string
-}

@@ -60,6 +60,8 @@ type Answer struct {
 	Incomplete bool `json:"incomplete,omitempty"`
 	// Error says why the node could not answer, or is empty.
 	Error string `json:"error,omitempty"`
+	// Offers is true if the node also makes an Offer, which says more.
+	Offers bool `json:"offers,omitempty"`
 }
 
 // IsFor reports whether a node with the scope can begin to answer.
@@ -119,30 +121,18 @@ func (p *page) addKeys() error {
 }
 
 func (p *page) addPrefix(ctx context.Context) error {
-	bounds := store.WithPrefix(store.AppendKey(nil, store.SpaceData, p.q.Prefix))
-	if next := append(store.AppendKey(nil, store.SpaceData, p.q.After), 0); string(next) > string(bounds.Lower) {
-		bounds.Lower = next
-	}
-	if string(bounds.Lower) >= string(bounds.Upper) {
-		return nil
-	}
-
-	return store.Each(ctx, p.Rows, bounds, func(it store.Iterator) (bool, error) {
-		value, err := it.Value()
-		if err != nil {
-			return false, err
-		}
-		r, err := store.ParseRecord(value)
+	return EachRecord(ctx, p.Rows, p.q.Prefix, p.q.After, func(storeKey, raw []byte) (bool, error) {
+		r, err := store.ParseRecord(raw)
 		if err != nil {
 			return false, err
 		}
 
 		p.read++
 		if p.q.selects(r.Version.Seq(), r.UnixNano) {
-			err = p.add(store.NATSKey(it.Key()))
+			err = p.add(store.NATSKey(storeKey))
 		}
 		if p.isFull() {
-			p.answer.Last = store.NATSKey(it.Key())
+			p.answer.Last = store.NATSKey(storeKey)
 		}
 		return !p.isFull(), err
 	})

@@ -26,7 +26,7 @@ type Ask func(context.Context, *Question) (Answer, error)
 func (s Search) Run(ctx context.Context, ask Ask, visit func(Answer) (more bool)) error {
 	// Sorted, the keys of one scope are together.
 	for keys := slices.Compact(slices.Sorted(slices.Values(s.Keys))); len(keys) > 0; {
-		q := &Question{Old: s.Old, Keys: firstKeys(keys), OnlyKeys: s.OnlyKeys}
+		q := &Question{Old: s.Old, Keys: FirstKeys(keys), OnlyKeys: s.OnlyKeys}
 		a, err := ask(ctx, q)
 		if err != nil || !visit(a) {
 			return err
@@ -57,8 +57,8 @@ func (s Search) Run(ctx context.Context, ask Ask, visit func(Answer) (more bool)
 	return nil
 }
 
-// firstKeys returns as many keys as fit in a question, and at least one.
-func firstKeys(keys []string) []string {
+// FirstKeys returns as many keys as fit in a question, and at least one.
+func FirstKeys(keys []string) []string {
 	size := 0
 	for i, key := range keys {
 		if size += len(key) + len(`"",`); i > 0 && size > questionBytes {

@@ -72,6 +72,17 @@ type RetentionRead struct {
 	Audit bool
 }
 
+// Filled reports that peers have supplied what the fold had missed up to a revision, which its cursor had reached.
+type Filled struct {
+	AsOf uint64
+	// Checked is true if no row is left that an audit would have to mark as unconfirmed.
+	Checked bool
+	// Whole is true if the fold now lacks nothing, and has no unconfirmed row. Inherited then holds the reasons for an
+	// audit that remain.
+	Whole     bool
+	Inherited kv.AuditReason
+}
+
 // Injected queues changes of a repair or an audit. They are flushed like any batch, but do not move the cursor.
 type Injected struct{ Batch Batch }
 
@@ -187,6 +198,7 @@ func (WatchEnded) isInput()     {}
 func (HooksDone) isInput()      {}
 func (StoreDone) isInput()      {}
 func (RetentionRead) isInput()  {}
+func (Filled) isInput()         {}
 func (Injected) isInput()       {}
 func (Repaired) isInput()       {}
 func (RepairFailed) isInput()   {}

@@ -195,6 +195,8 @@ func (m *M) Step(in Input, out []Effect) []Effect {
 		neverEvicted := in.Whole && !m.seen.SeenEvicting
 		m.listed(neverEvicted || in.Young)
 		m.audit.asked = m.audit.asked || in.Audit
+	case Filled:
+		out = m.filled(in, out)
 	case Injected:
 		m.injected(in.Batch)
 	case HooksDone:

@@ -219,6 +219,30 @@ func (m *M) settled(artifact uint64, inherited kv.AuditReason) {
 	m.pendingAudit = kv.PendingAudit{}.Add(inherited, m.seen.Revision())
 }
 
+// LostUpTo returns the last revision that the fold may have missed by an eviction, even if that is not committed yet.
+// It is 0 if there is none.
+func (m *M) LostUpTo() uint64 {
+	if m.pendingAudit.Why&kv.AuditListing == 0 {
+		return m.doubts.UnmarkedTo
+	}
+	return max(m.pendingAudit.At, m.doubts.UnmarkedTo, 1)
+}
+
+// filled removes the doubts that peers have settled. A later loss keeps them all.
+func (m *M) filled(in Filled, out []Effect) []Effect {
+	if m.LostUpTo() > in.AsOf || m.repair.step != repairNone {
+		return out
+	}
+	if in.Checked && m.doubts.UnmarkedTo != 0 {
+		m.doubts.UnmarkedTo = 0
+		out = append(out, RowsMarked{})
+	}
+	if in.Whole && m.doubts.UnmarkedTo == 0 && m.pendingAudit.At <= in.AsOf {
+		m.settled(in.AsOf, in.Inherited)
+	}
+	return out
+}
+
 // scheduleAudit arms the timer of a pending audit, and starts the audit when it is due.
 func (m *M) scheduleAudit(out []Effect) []Effect {
 	a, pending := &m.audit, m.storedAudit.Why != 0

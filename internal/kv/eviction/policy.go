@@ -26,6 +26,8 @@ type Policy struct {
 	r kv.Retention
 	// seen is true if a fold has seen the log evict, under any settings.
 	seen bool
+	// wasBounded is true if it has done so under a max age or a size limit.
+	wasBounded bool
 }
 
 // Of returns the policy that a log's settings show.
@@ -34,6 +36,13 @@ func Of(r kv.Retention) Policy { return Policy{r: r} }
 // Remembering returns p with what a fold's cursor has recorded. Removing a limit does not bring back what it evicted.
 func (p Policy) Remembering(c kv.Cursor) Policy {
 	p.seen = p.seen || c.SeenEvicting
+	return p
+}
+
+// OnceBounded returns p with whether a fold has seen the log evict by age or by size. Remembering is not enough for
+// that if the log still allows TTLs.
+func (p Policy) OnceBounded(was bool) Policy {
+	p.wasBounded = p.wasBounded || was
 	return p
 }
 
@@ -72,7 +81,7 @@ func (p Policy) Ended() bool { return p.seen && !p.Evicts() }
 
 // HasKeptRows reports whether nodes may keep rows that the log lacks. TTLs alone don't count, since whoever sets one
 // wants the row to end.
-func (p Policy) HasKeptRows() bool { return p.Bounded() || p.Ended() }
+func (p Policy) HasKeptRows() bool { return p.Bounded() || p.Ended() || p.wasBounded }
 
 // ListsAllRows reports whether a key that the log does not list is known to be deleted.
 func (p Policy) ListsAllRows() bool { return p.ListingTruth() == protocol.TruthYes }

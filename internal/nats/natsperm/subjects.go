@@ -71,7 +71,7 @@ func healRolesOf(lean bool) healRoles {
 	}
 	return healRoles{
 		restore: []Role{Reader, Writer, Owner, Restorer, Exporter}, export: []Role{Writer, Owner, Exporter},
-		hold: []Role{Reader, Writer, Owner}, askHolders: []Role{Owner},
+		hold: []Role{Reader, Writer, Owner}, askHolders: []Role{Reader, Writer, Owner},
 	}
 }
 
@@ -84,7 +84,7 @@ func (r healRoles) rights(bucket string) []Right {
 		{apiPrefix + "STREAM.INFO.KV_" + permit, readers, "Open the permit's bucket"},
 		{apiPrefix + "STREAM.MSG.GET.KV_" + permit, readers, "Read the permit"},
 		{"$KV." + permit + ".>", owner, "Write it"},
-		{HolderAsk(bucket), r.askHolders, "Ask who holds the rows of a missing bucket"},
+		{HolderAsk(bucket), r.askHolders, "Ask who holds the rows of a lost bucket"},
 		{HolderReply(bucket) + "*", r.hold, "Reply to that"},
 		{ExportAsk(bucket) + "*", both, "Ask for an artifact, or for evicted rows"},
 		{apiPrefix + "STREAM.INFO.KV_" + name, both, "List the artifacts"},
@@ -105,7 +105,7 @@ func (r healRoles) rights(bucket string) []Right {
 
 func (r healRoles) subscriptions(bucket string) []Right {
 	return []Right{
-		{HolderAsk(bucket), r.hold, "Hear who would create a missing bucket"},
+		{HolderAsk(bucket), r.hold, "Hear who asks for the rows of a lost bucket"},
 		{HolderReply(bucket) + "*", r.askHolders, "Receive the replies of the nodes that hold its rows"},
 		{ExportAsk(bucket) + "*", r.export, "Receive requests for an artifact"},
 		{ExportReply(bucket) + "*", r.restore, "Receive the replies"},

@@ -60,13 +60,12 @@ func (s *Set) uploads(data *jetstream.StreamInfo) *jetstream.SubjectTransformCon
 }
 
 // createFiles creates the object store. Servers have limits that a client can't read, so it asks for less after a refusal.
-func (s *Set) createFiles(ctx context.Context, data *jetstream.StreamInfo, size int64) (Found, error) {
+func (s *Set) createFiles(ctx context.Context, data *jetstream.StreamInfo) (Found, error) {
 	c, err := s.filesConfig(ctx, data)
 	if err != nil {
 		return Found{}, err
 	}
 	for {
-		c.MaxBytes = min(c.MaxBytes, max(size, leastStore))
 		found, err := s.create(ctx, Files, &c)
 		switch limit := limitOf(err); {
 		case hasCode(err, codeLimitRequired) && c.MaxBytes < 0:

@@ -47,3 +47,11 @@ func (d *download) Close() error {
 	}
 	return d.Opened.Close()
 }
+
+// RemoveScratch removes the copies of stores that a killed process has left in the directory of a node without
+// artifacts. fold confirm makes those, and so did the nodes of earlier releases.
+func RemoveScratch(dir string) {
+	scratch := filepath.Join(dir, layout.ArtifactsFolder)
+	_ = artifact.CleanStages(scratch) // the next start tries again
+	_ = os.RemoveAll(filepath.Join(scratch, layout.DownloadFolder))
+}

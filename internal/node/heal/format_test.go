@@ -13,6 +13,7 @@ import (
 	"github.com/typedfold/fold/internal/fold/shares"
 	"github.com/typedfold/fold/internal/follow/kept"
 	"github.com/typedfold/fold/internal/nats/natsperm"
+	"github.com/typedfold/fold/internal/nats/side"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -33,13 +34,14 @@ func TestFormatOfExports(t *testing.T) {
 		{"a request that names no artifact", noArtifact, "-"},
 		{"a failing exporter's reply", failingText, "failing"},
 		{"the header with a node's place", placeHeader, "Fold-Artifacts"},
-		{"the places", fmt.Sprint(nowhere, " ", inNATS, " ", elsewhere), "none nats elsewhere"},
-		{"the header with a refusal", refusalHeader, "Fold-Refusal"},
+		{"a place", e.place(), "nats"},
 		{"the header with the tables that an asker keeps", keepsHeader, "Fold-Keeps"},
-		{"the marks of hand-overs", handOverMarks(e.own), "edge.handovers/"},
 		{"the groups that answer questions", rowsOfComplete + " " + rowsOfAny + " " + rowsOfScopes,
 			"rows-0 rows-any rows-scoped"},
 		{"the headers of an answer's parts", senderHeader + " " + lastHeader, "Fold-Sender Fold-Last"},
+		{"the header with a part's number", partHeader, "Fold-Part"},
+		{"the groups for offers and pages", offersGroup + " " + pagesGroup, "offers pages-"},
+		{"the header with an asker's log, and a keeper's reply", logHeader + " " + keepsEvicted, "Fold-Log kept"},
 		{"the question for holders", natsperm.HolderAsk("edge"), "_FOLD.edge.holders"},
 		{"a holder's reply subject", natsperm.HolderReply("edge"), "_FOLD.edge.holding."},
 	} {
@@ -126,8 +128,32 @@ func TestFormatOfTurns(t *testing.T) {
 		"download.0 download.1 download.2 download.3 download.4 download.5 download.6 download.7")
 }
 
-func TestFormatOfTheLackFile(t *testing.T) {
-	l := lack{Log: 1, Old: kept.Old{UpTo: 2, WrittenBefore: 3}, Key: "k", Why: "w", Series: "s", Incomplete: true}
-	const want = `{"log":"1","up_to":"2","written_before":"3","key":"k","why":"w","series":"s","incomplete":true}`
-	testkit.Released(t, "the file lacks-rows.json", testkit.Value(json.Marshal(l)), want)
+func TestFormatOfMarkers(t *testing.T) {
+	ctx, e := newExporter(t)
+	testkit.Value(e.side.Ensure(ctx, side.Roster))
+	log := testkit.Value(e.Log.Info(ctx))
+	r := testkit.Value(readRoster(ctx, e.JS, log, func(string) bool { return true }))
+	marker := kept.Marker{Table: "route.*.*", Prefixes: []string{"route.a.", "route.b."}, Oldest: 7, Before: 2}
+	testkit.Must(t, r.write(ctx, marker))
+	marked := testkit.Value(ReadMarked(ctx, e.JS, log))
+	testkit.Must(t, marked.GiveUp(ctx, 9))
+
+	bucket, prefix := testkit.Value(e.JS.KeyValue(ctx, "edge-fleet")), fmt.Sprint("_fold.kept.", r.log, ".")
+	for key, want := range map[string]string{
+		"c620b4b2aa3a.p726f7574652e.c8059e0b7292": `{"table":"route.*.*","prefixes":["route.a.","route.b."],` +
+			`"oldest":"7","before":"2"}`,
+		"given-up": "9",
+	} {
+		stored, err := bucket.Get(ctx, prefix+key)
+		if err != nil {
+			t.Fatalf("no marker is under its released key %q, but one is under %q: %v", key, markerKey(r.log, marker), err)
+		}
+		testkit.Released(t, "the value of "+key, stored.Value(), want)
+	}
+}
+
+func TestFormatOfTheQuestionForOffers(t *testing.T) {
+	q := offerQuestion{Prefixes: []string{"a."}, AsOf: 1, Announces: true}
+	const want = `{"prefixes":["a."],"as_of":"1","announces":true}`
+	testkit.Released(t, "the question for offers", testkit.Value(json.Marshal(q)), want)
 }

@@ -4,22 +4,23 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
-	"errors"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/follow/core"
+	"github.com/typedfold/fold/internal/follow/follower"
+	"github.com/typedfold/fold/internal/follow/machine"
+	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/nats/natsperm"
+	"github.com/typedfold/fold/internal/store/capability"
 	"github.com/typedfold/fold/internal/sys/task"
-	runtime "github.com/typedfold/fold/runtime"
-	"github.com/typedfold/fold/runtime/kv"
 )
 
-// This file keeps a new node from creating an empty bucket in the place of a lost one. A node whose bucket is missing,
-// and whose rows may be the last copy, is a holder. Nothing here uses NATS while the bucket exists.
+// This file keeps a new node from taking a lost bucket for an empty one. A node whose bucket is missing or was
+// re-created, and whose rows may be the last copy, is a holder. The same question finds the nodes that keep evicted
+// rows, in case the bucket's limit was removed. Other nodes don't listen.
 
 // Domains are the JetStream domain that a client names, and that of its server. Either may be "".
 type Domains struct{ Named, OfServer string }
@@ -34,57 +35,137 @@ func (d Domains) mayBe(domain string) bool {
 	return domain == "" || d.ofBucket() == "" || d.ofBucket() == domain || isImported
 }
 
-// AnswerAsHolder adds a task that answers [CheckNoHolder] for as long as f is a holder.
-func AnswerAsHolder(c Config, domains func() Domains, f *runtime.Fold, hasRows func() bool) {
-	group := &membership{nc: c.JS.Conn(), quiet: true, handle: func(m *nats.Msg) {
-		if strings.HasPrefix(m.Reply, natsperm.HolderReply(c.Bucket)) && domains().mayBe(string(m.Data)) {
-			_ = m.Respond(nil)
+// The replies of a node. An earlier release knows only the first.
+const (
+	holdsLost = ""
+	// keepsEvicted comes from a node that follows the asker's bucket, and keeps rows that the bucket has evicted.
+	keepsEvicted = "kept"
+)
+
+// logHeader has the creation time of the asker's bucket. It is left out if the bucket is missing.
+const logHeader = "Fold-Log"
+
+// answerAsHolder adds a task that listens for as long as the node may have something to reply.
+func (n *node) answerAsHolder() {
+	group := &membership{nc: n.JS.Conn(), quiet: true, handle: func(m *nats.Msg) {
+		if !strings.HasPrefix(m.Reply, natsperm.HolderReply(n.Bucket)) || !n.Domains().mayBe(string(m.Data)) {
+			return
+		}
+		if reply, ok := n.holderReply(m.Header.Get(logHeader)); ok {
+			_ = m.Respond([]byte(reply))
 		}
 	}}
 	check := func(context.Context) (task.Next, error) {
-		s := core.Follower(f).Status()
-		holds := errors.Is(s.WatchErr, kv.ErrBucketNotFound) && core.Follower(f).KeepsRowsOfLostBucket()
-		switch listens := len(group.subjects) > 0; {
-		case holds && !listens && hasRows():
-			group.queue = "holders." + domains().ofBucket() // a holder in another domain must not take the question
-			group.join(natsperm.HolderAsk(c.Bucket))
-		case !holds && listens && s.WatchErr == nil:
+		s := n.f.Status()
+		// A holder in another domain, or a node of another bucket, must not take the question.
+		queue := fmt.Sprint("holders.", n.Domains().ofBucket(), ".", n.f.LogCreated())
+		switch {
+		case n.mayHoldLost(&s):
+		case n.hasEvicted.Load():
+			queue += ".kept"
+		default:
+			queue = ""
+		}
+
+		if queue == "" || (queue != group.queue && !n.HasRows()) {
+			group.queue = ""
 			group.join()
+		} else if queue != group.queue {
+			group.queue = queue
+			group.join(natsperm.HolderAsk(n.Bucket))
 		}
-		if s.WatchErr != nil || !s.Hydrated { // a new error sends no signal
-			return task.After(time.Second), nil
-		}
-		return task.Next{Rest: time.Second}, nil // each commit sends a signal
+		return task.Next{}, nil
 	}
-	g := core.Tasks(f)
-	g.Add(task.Task{
-		Name: "answer as holder", Do: check, Wake: []*task.Signal{&g.Changed}, Finish: func() { group.join() },
+	n.tasks.Add(task.Task{
+		Name: "answer as holder", Do: check, Wake: []*task.Signal{&n.tasks.Changed, &n.evictedChanged},
+		Finish: func() { group.join() },
 	})
 }
 
-// CheckNoHolder returns a *HeldError if a holder replies. A user who may not ask gets nil.
-func CheckNoHolder(ctx context.Context, nc *nats.Conn, bucket string, domains Domains) error {
+// mayHoldLost reports whether the node's rows may be of a bucket that is gone. It may not know yet why its watch has
+// ended.
+func (n *node) mayHoldLost(s *follower.Status) bool {
+	hasServed := (s.Hydrated || s.Resumed) && s.Phase != machine.PhaseStopping
+	return hasServed && (s.WatchErr != nil || s.LogChanged()) && n.f.KeepsRowsOfLostBucket()
+}
+
+// holderReply returns the reply to a node that has found the bucket with a creation time, or none. It returns false if
+// there is nothing to say.
+func (n *node) holderReply(log string) (reply string, ok bool) {
+	s := n.f.Status()
+	switch {
+	case log == fmt.Sprint(n.f.LogCreated()):
+		return keepsEvicted, n.hasEvicted.Load()
+	case log == "" && capability.Of(n.f.Store()).InMemory: // it waits for a new bucket to be filled
+		return "", false
+	}
+	return holdsLost, n.mayHoldLost(&s)
+}
+
+// askHolders returns the first reply. log is the creation time of the bucket, or 0 if it is missing. A user who may not
+// ask gets no reply.
+func askHolders(ctx context.Context, nc *nats.Conn, bucket string, domains Domains, log int64) (reply string, ok bool) {
 	natsperm.Expect(nc, natsperm.HolderAsk(bucket), natsperm.HolderReply(bucket))
 	msg := &nats.Msg{
 		Subject: natsperm.HolderAsk(bucket), Reply: natsperm.HolderReply(bucket) + rand.Text(),
 		Data: []byte(domains.ofBucket()),
 	}
-	if came, _ := request(ctx, nc, msg, func(*nats.Msg) bool { return true }); !came {
-		return ctx.Err()
+	if log != 0 {
+		msg.Header = nats.Header{logHeader: {fmt.Sprint(log)}}
 	}
-	return &HeldError{Bucket: bucket}
+	end, _ := request(ctx, nc, msg, replyTimeout, func(m *nats.Msg) bool {
+		reply = string(m.Data)
+		return true
+	})
+	return reply, end == answered
 }
 
-// HeldError means that a missing bucket was not created.
-type HeldError struct{ Bucket string }
+// CheckNoHolder returns a *HeldError if a running node holds the rows of an earlier bucket of this name, and no
+// recovery has finished. log is the creation time of the bucket, or 0 if it is missing. A user who may not ask gets nil.
+func CheckNoHolder(ctx context.Context, js jetstream.JetStream, bucket string, domains Domains, log int64) error {
+	reply, ok := askHolders(ctx, js.Conn(), bucket, domains, log)
+	if !ok || reply != holdsLost || isRecovered(ctx, js, bucket, log) {
+		return ctx.Err()
+	}
+	return &HeldError{Bucket: bucket, Exists: log != 0, flags: jsapi.FlagText(jsapi.Prefix(js))}
+}
+
+// isRecovered reports whether the fleet may follow the log. A holder is then a straggler, who must not stop new nodes.
+func isRecovered(ctx context.Context, js jetstream.JetStream, bucket string, log int64) bool {
+	if log == 0 {
+		return false
+	}
+	permit, found, _ := readPermit(ctx, js, bucket) // one that can't be read permits nothing
+	if !found || permit.Log != log {
+		return false
+	}
+	progress, err := ReadProgress(ctx, js, bucket)
+	return err == nil && progress.To != log
+}
+
+// HeldError means that a running node holds the rows of a bucket that was lost.
+type HeldError struct {
+	Bucket string
+	// Exists is true if the bucket was created again.
+	Exists bool
+	flags  string
+}
 
 func (e *HeldError) Error() string {
+	if e.Exists {
+		return fmt.Sprintf("bucket %q was re-created, and a running node holds the rows of the earlier one", e.Bucket)
+	}
 	const text = "bucket %q is missing, and a running node holds its rows, so this node does not create an empty one"
 	return fmt.Sprintf(text, e.Bucket)
 }
 
 // Hint returns advice for the operator.
 func (e *HeldError) Hint() string {
-	return "to keep the rows, run `fold bucket create " + e.Bucket + "` with its earlier settings, and then " +
-		"`fold recover \"$STORE\"` with the directory of such a node; to start without them, stop those nodes first"
+	const otherwise = "; to start without them, stop those nodes first"
+	recovery := "`fold recover \"$STORE\"" + e.flags + "` with the directory of such a node"
+	if e.Exists {
+		return "to keep the rows, run " + recovery + ", or write them again if the nodes are in memory" + otherwise
+	}
+	return "to keep the rows, run `fold bucket create " + e.Bucket + e.flags + "` with its earlier settings, " +
+		"and then " + recovery + otherwise
 }

@@ -21,7 +21,7 @@ const denialDelay = time.Second
 //
 // A server removes the subscriptions of a user who loses the permission, and does not restore them when the permission
 // is back. So a node that was permitted once subscribes again after a denial. One with only the role restorer does not,
-// since the server would log each attempt.
+// since the server would log each attempt, unless it insists.
 type membership struct {
 	nc     *nats.Conn
 	handle nats.MsgHandler
@@ -29,6 +29,8 @@ type membership struct {
 	queue string
 	// quiet keeps a denial from the connection's error handler, since many roles lack the right on purpose.
 	quiet bool
+	// insists is true while the node has rows that only a new permission can save.
+	insists bool
 
 	subjects []string
 	subs     []*nats.Subscription
@@ -74,7 +76,7 @@ func (m *membership) renew() {
 	case m.permitted == nil:
 	case m.permitted.Err() == nil:
 		m.wasPermitted = m.wasPermitted || (age > denialDelay && m.nc.IsConnected())
-	case m.wasPermitted && age >= task.DeniedRetry:
+	case (m.wasPermitted || m.insists) && age >= task.DeniedRetry:
 		m.join(m.subjects...)
 	}
 }

@@ -171,12 +171,10 @@ func (e *exporter) trim(ctx context.Context, limit worth) error {
 func (e *exporter) inventory(ctx context.Context, now time.Time) (all []stored, err error) {
 	bySeries := map[string]map[string]stored{}
 	pointers := map[string]objects.Object{} // by series
-	listed := map[string]bool{}
 	for o, err := range e.store.List(ctx, e.Bucket) {
 		if err != nil {
 			return nil, err
 		}
-		listed[o.Key] = true
 		if parts := scopePointerKey.FindStringSubmatch(o.Key[len(e.Bucket):]); parts != nil {
 			pointers[e.Bucket+parts[1]] = o
 		}
@@ -215,10 +213,6 @@ func (e *exporter) inventory(ctx context.Context, now time.Time) (all []stored, 
 		}
 		for _, a := range some {
 			a.pointer, a.worth = n.name, e.worthOf(ctx, a, s, n, info, now.Sub(a.written))
-			isPublished := listed[manifestKey(key, a.name)] && !listed[handOverMarks(s)+a.name]
-			if isPublished && e.handsOver() { // it may be somebody's backup
-				a.worth = needed
-			}
 			all = append(all, a)
 		}
 	}

@@ -1,208 +1,201 @@
 package heal
 
 import (
+	"cmp"
 	"context"
-	"crypto/rand"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/typedfold/fold/internal/follow/core"
 	"github.com/typedfold/fold/internal/follow/kept"
 	"github.com/typedfold/fold/internal/nats/natsperm"
 	"github.com/typedfold/fold/runtime/artifact/transport"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// This file carries the questions of package kept to the exporters. They travel on the subjects of the requests for an
-// artifact. So whoever can read an answer can also download a store, and whoever can answer can also publish one.
+// This file has the questions of package kept, as their senders see them. They travel on the subjects of the requests
+// for an artifact. So whoever can read an answer can also download a store, and whoever can answer can publish one.
 
 const (
-	// rowsOfComplete is the group that answers for a scope without a doubt, and rowsOfAny that of all its exporters.
+	// rowsOfComplete is the group that answers a kept.Question for a scope without a doubt, and rowsOfAny that of all
+	// its nodes.
 	rowsOfComplete, rowsOfAny = "rows-0", "rows-any"
-	// rowsOfScopes is under the series of the whole bucket. One exporter of each narrower scope gets its questions.
+	// rowsOfScopes is under the series of the whole bucket. One node of each narrower scope gets its questions.
 	rowsOfScopes = "rows-scoped"
+	// offersGroup is there too. One node of each scope, set of tables and degree of doubt gets its questions.
+	offersGroup = "offers"
+	// pagesGroup and a node's name are the group that has only that node.
+	pagesGroup = "pages-"
 )
 
-const (
-	// An answer is sent in parts, since one value may be as large as a message. senderHeader names the node, in case
-	// several answer, and the last part has lastHeader.
-	senderHeader, lastHeader = "Fold-Sender", "Fold-Last"
-	partBytes                = 32 << 10
-	// catchUpWait is how long a node tries to apply the evicted updates before it answers.
-	catchUpWait = replyTimeout / 2
-)
+// keepsHeader has the key patterns of the tables whose evicted rows the sender of a kept.Question keeps.
+const keepsHeader = "Fold-Keeps"
+
+// declineAfter is how long a node that drops such a table waits before it says so. It can't stay silent, since the
+// asker would wait for it. So it gets each question besides the other nodes, and lets one of those answer first.
+const declineAfter = 300 * time.Millisecond
+
+// seriesKey returns the name under which the nodes with a scope publish their artifacts, and get questions.
+func seriesKey(bucket string, scope kv.Scope) string {
+	if scope.IsAll() {
+		return bucket
+	}
+	return fmt.Sprintf("%s-%.6x", bucket, sha256.Sum256([]byte(scope.String())))
+}
 
 // AskNodes returns a function that asks the nodes which follow a log, and drop none of the tables with these key
 // patterns. Its error matches kept.ErrNoAnswer if none answers, or if the user may not ask.
 func AskNodes(nc *nats.Conn, log kv.LogInfo, tables []string) kept.Ask {
-	var subjects []string
-	for _, group := range []string{rowsOfComplete, rowsOfAny, rowsOfScopes} {
-		subjects = append(subjects, subjectOf(log.Bucket, log.Bucket, transport.End(log).Log, group))
-	}
-	return asker{nc: nc, bucket: log.Bucket, subjects: subjects, tables: tables}.ask
-}
-
-// askPeers is like AskNodes, but for the peers whose artifacts the node could restore.
-func (a *Artifacts) askPeers(log int64) kept.Ask {
-	var subjects []string
-	for _, group := range []string{rowsOfComplete, rowsOfAny} {
-		for _, s := range a.Source.series {
-			subjects = append(subjects, a.subject(s, log, group))
+	return func(ctx context.Context, q *kept.Question) (kept.Answer, error) {
+		failure := kept.ErrNoAnswer
+		for _, group := range []string{rowsOfComplete, rowsOfAny, rowsOfScopes} {
+			var answer kept.Answer
+			var malformed error
+			subject := subjectOf(log.Bucket, log.Bucket, transport.End(log).Log, group)
+			end, err := rowQuestion(nc, log.Bucket, subject, q, tables).ask(ctx, func(text []byte) bool {
+				malformed = json.Unmarshal(text, &answer)
+				return true
+			})
+			switch {
+			case ctx.Err() != nil:
+				return kept.Answer{}, ctx.Err()
+			case err != nil, malformed != nil:
+				return kept.Answer{}, fmt.Errorf("%w: %w", kept.ErrNoAnswer, cmp.Or(err, malformed))
+			case end == answered && answer.Error == "":
+				return answer, nil
+			case end == answered:
+				failure = fmt.Errorf("%w: %s", kept.ErrNoAnswer, answer.Error)
+			}
 		}
+		return kept.Answer{}, failure
 	}
-	return asker{nc: a.JS.Conn(), bucket: a.Bucket, subjects: subjects, tables: a.Source.keptTables()}.ask
 }
 
-// asker tries its subjects in order.
-type asker struct {
-	nc       *nats.Conn
-	bucket   string
-	subjects []string
-	tables   []string
+func rowQuestion(nc *nats.Conn, bucket, subject string, q *kept.Question, tables []string) question {
+	text, _ := json.Marshal(q) // none of its types can fail
+	header := nats.Header{}
+	if len(tables) > 0 {
+		header.Set(keepsHeader, strings.Join(tables, " "))
+	}
+	return question{nc: nc, bucket: bucket, subject: subject, header: header, text: text, patience: replyTimeout}
 }
 
-func (a asker) ask(ctx context.Context, q *kept.Question) (kept.Answer, error) {
-	question, err := json.Marshal(q)
-	if err != nil {
-		return kept.Answer{}, err
-	}
-
-	failure := kept.ErrNoAnswer
-	for _, subject := range a.subjects {
-		answer, came, err := a.send(ctx, subject, question)
-		switch {
-		case ctx.Err() != nil:
-			return kept.Answer{}, ctx.Err()
-		case err != nil:
-			return kept.Answer{}, fmt.Errorf("%w: %w", kept.ErrNoAnswer, err)
-		case came && answer.Error == "":
-			return answer, nil
-		case came:
-			failure = fmt.Errorf("%w: %s", kept.ErrNoAnswer, answer.Error)
-		}
-	}
-	return kept.Answer{}, failure
+// offerQuestion asks who has rows.
+type offerQuestion struct {
+	// Prefixes cover the asker's scope. A node whose scope is elsewhere makes no offer.
+	Prefixes []string `json:"prefixes"`
+	// AsOf is the revision that a node must have settled first.
+	AsOf uint64 `json:"as_of,string"`
+	// Announces makes a node that has a doubt ask its own peers now.
+	Announces bool `json:"announces,omitempty"`
 }
 
-func (a asker) send(ctx context.Context, subject string, question []byte) (answer kept.Answer, came bool, err error) {
-	msg := &nats.Msg{Subject: subject, Reply: natsperm.ExportReply(a.bucket) + rand.Text(), Data: question}
-	msg.Header = nats.Header{}
-	setKeeps(msg.Header, a.tables)
-	var sender string
-	var text []byte
-	came, err = request(ctx, a.nc, msg, func(m *nats.Msg) bool {
-		from := m.Header.Get(senderHeader)
-		if from == "" || (sender != "" && from != sender) {
+const (
+	// offerWindow is how long a node waits for better offers after the first.
+	offerWindow = 300 * time.Millisecond
+	// pageTimeout is how long it waits for each part of a page. The peer answers one node at a time.
+	pageTimeout = 5 * time.Second
+	// prefixBytes limits the prefixes in a question or a marker.
+	prefixBytes = 4 << 10
+)
+
+// Peers are the running nodes of one log, as a node or a command asks them.
+type Peers struct {
+	Conn   *nats.Conn
+	Bucket string
+	Log    int64
+}
+
+func (p Peers) question(group string, q any) question {
+	text, _ := json.Marshal(q) // none of its types can fail
+	return question{nc: p.Conn, bucket: p.Bucket, subject: subjectOf(p.Bucket, p.Bucket, p.Log, group), text: text}
+}
+
+// offers returns the offers of the nodes that have some keys in their scope. It stops at one that is the best possible.
+func (p Peers) offers(
+	ctx context.Context, q offerQuestion, isBest func(*kept.Offer) bool,
+) (all []*kept.Offer, _ ending, _ error) {
+	if len(chunksOf(q.Prefixes)) > 1 {
+		q.Prefixes = []string{commonPrefix(q.Prefixes)}
+	}
+	asked := p.question(offersGroup, q)
+	asked.patience, asked.window = replyTimeout, offerWindow
+	end, err := asked.ask(ctx, func(text []byte) bool {
+		o := new(kept.Offer)
+		if json.Unmarshal(text, o) != nil || o.Peer == "" {
 			return false
 		}
-		sender, text = from, append(text, m.Data...)
-		return m.Header.Get(lastHeader) != ""
+		all = append(all, o)
+		return o.Error == "" && isBest(o)
 	})
-	if came {
-		err = json.Unmarshal(text, &answer)
-	}
-	return answer, came, err
+	return all, end, err
 }
 
-// rowSubjects returns the subjects on which an exporter with a role gets questions.
-func (e *exporter) rowSubjects(own role) []string {
-	subjects := e.subjects(own, rowsOfAny)
-	if own.doubt == 0 {
-		subjects = append(subjects, e.subjects(own, rowsOfComplete)...)
-	}
-	if own.log != 0 && !e.scope.IsAll() {
-		subjects = append(subjects, subjectOf(e.Bucket, e.Bucket, own.log, rowsOfScopes))
-	}
-	return subjects
+// Offers returns the offers of the nodes that follow all of a scope. It also makes one of each kind ask its own peers,
+// if announces is true.
+func (p Peers) Offers(ctx context.Context, scope kv.Scope, announces bool) ([]*kept.Offer, error) {
+	prefixes := kept.Overlap(kept.PrefixesOf(scope), []string{""})
+	never := func(*kept.Offer) bool { return false }
+	all, _, err := p.offers(ctx, offerQuestion{Prefixes: prefixes, Announces: announces}, never)
+	isOther := func(o *kept.Offer) bool { return !slices.Equal(kept.Overlap(prefixes, o.Prefixes), prefixes) }
+	return slices.DeleteFunc(all, isOther), err
 }
 
-// answerer answers questions until it is stopped. Each subscription passes it one at a time.
-type answerer struct {
-	*exporter
-	// running is held for reading during each answer, since the store is closed after stop.
-	running sync.RWMutex
-	ctx     context.Context
-	cancel  context.CancelFunc
+// HaveRows reports whether a node offers the evicted rows of a scope, and has missed no update after a revision.
+func (p Peers) HaveRows(ctx context.Context, scope kv.Scope, doubt uint64) bool {
+	natsperm.Expect(p.Conn, natsperm.ExportAsk(p.Bucket), natsperm.ExportReply(p.Bucket))
+	offers, _ := p.Offers(ctx, scope, false) // a user who may not ask gets no rows either
+	return slices.ContainsFunc(offers, func(o *kept.Offer) bool {
+		return o.SawEviction && o.Missed.UpTo(kept.PrefixesOf(scope)) <= doubt
+	})
 }
 
-func (e *exporter) newAnswerer() *answerer {
-	a := &answerer{exporter: e}
-	a.ctx, a.cancel = context.WithCancel(context.Background())
-	return a
-}
-
-// stop ends the answers, and waits for them.
-func (a *answerer) stop() {
-	a.cancel()
-	a.running.Lock()
-	defer a.running.Unlock()
-}
-
-func (a *answerer) handle(m *nats.Msg) {
-	a.running.RLock()
-	defer a.running.RUnlock()
-	var q kept.Question
-	// The sender chooses the reply's subject, which could be one that only this node may write to.
-	mayReply := strings.HasPrefix(m.Reply, natsperm.ExportReply(a.Bucket))
-	if a.ctx.Err() != nil || !mayReply || json.Unmarshal(m.Data, &q) != nil || !q.IsFor(a.scope) {
-		return
+// page asks a node that has made an offer for a page.
+func (p Peers) page(ctx context.Context, peer string, q *kept.PageQuestion) (page *kept.Page, err error) {
+	var malformed error
+	asked := p.question(pagesGroup+peer, q)
+	asked.patience = pageTimeout
+	end, err := asked.ask(ctx, func(text []byte) bool {
+		page, malformed = kept.ParsePage(text)
+		return true
+	})
+	switch {
+	case err != nil, malformed != nil:
+		return nil, cmp.Or(err, malformed)
+	case end != answered:
+		return nil, errPeerGone
+	case page.Error != "":
+		return nil, errors.New(page.Error)
 	}
-
-	if a.dropsFor(m) {
-		time.AfterFunc(declineAfter, func() { a.send(m.Reply, kept.Answer{Error: "the node drops the table's rows"}) })
-		return
-	}
-	answer, err := a.answer(&q)
-	if err != nil {
-		answer = kept.Answer{Error: err.Error()}
-	}
-	a.send(m.Reply, answer)
+	return page, nil
 }
 
-func (a *answerer) send(subject string, answer kept.Answer) {
-	text, _ := json.Marshal(answer) // none of its types can fail
+var errPeerGone = errors.New("the node that has offered its rows no longer answers")
 
-	nc := a.JS.Conn()
-	parts := slices.Collect(slices.Chunk(text, int(min(partBytes, max(nc.MaxPayload()/2, 1)))))
-	for i, part := range parts {
-		header := nats.Header{senderHeader: {a.holder}}
-		if i == len(parts)-1 {
-			header.Set(lastHeader, "true")
+// chunksOf splits some prefixes into lists of about prefixBytes at most.
+func chunksOf(prefixes []string) (chunks [][]string) {
+	size := prefixBytes
+	for _, prefix := range prefixes {
+		if size += len(prefix) + len(`"",`); size > prefixBytes {
+			chunks, size = append(chunks, nil), len(prefix)
 		}
-		if nc.PublishMsg(&nats.Msg{Subject: subject, Header: header, Data: part}) != nil {
-			return // the asker gives up
+		chunks[len(chunks)-1] = append(chunks[len(chunks)-1], prefix)
+	}
+	return chunks
+}
+
+func commonPrefix(prefixes []string) string {
+	common := prefixes[0]
+	for _, prefix := range prefixes {
+		for !strings.HasPrefix(prefix, common) {
+			common = common[:len(common)-1]
 		}
 	}
-}
-
-// answer first applies all that the asker takes for evicted. internal/kv/bucket/kept.go shows why.
-func (a *answerer) answer(q *kept.Question) (_ kept.Answer, err error) {
-	began := time.Now()
-	within, cancel := context.WithTimeout(a.ctx, catchUpWait)
-	defer cancel()
-	defer core.Follower(a.fold).SkipWindows(within)()
-	if a.fold.WaitApplied(within, kv.Revision(q.UpTo)) != nil {
-		const text = "the node that was asked has not applied revision %d after %v"
-		return kept.Answer{}, fmt.Errorf(text, q.UpTo, time.Since(began).Round(time.Millisecond))
-	}
-
-	own := a.role() // first, since a repair commits its rows before it ends the doubt
-	snap, err := a.local.Snapshot()
-	if err != nil {
-		return kept.Answer{}, err
-	}
-	defer func() { err = errors.Join(err, snap.Close()) }()
-
-	f := core.Follower(a.fold)
-	holder := kept.Holder{Rows: snap, Scope: a.scope, Keeps: f.StoresRow, UnmarkedTo: f.Status().UnmarkedTo}
-	answer, err := holder.Answer(a.ctx, q)
-	answer.Incomplete = own.log == 0 || own.doubt != 0
-	return answer, err
+	return common
 }

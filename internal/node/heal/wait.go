@@ -25,18 +25,16 @@ type patience struct {
 	// active is the last time at which an export made progress, or had a reason to wait. It may lie ahead.
 	active time.Time
 	// hopeful is the last time at which a peer did not say that its exports keep failing.
-	hopeful time.Time
-	// forFailing is how long the node waits after that.
-	forFailing time.Duration
-	leases     []uint64 // by the time of their start
-	exporters  []string
+	hopeful   time.Time
+	leases    []uint64 // by the time of their start
+	exporters []string
 	// progressed is like active, but ignores leases, whose holder may be gone.
 	progressed time.Time
 	unusable   []string // the names of artifacts
 }
 
 func newPatience(now time.Time) *patience {
-	return &patience{active: now, hopeful: now, progressed: now, forFailing: failingWait}
+	return &patience{active: now, hopeful: now, progressed: now}
 }
 
 func (p *patience) sawUnusable(artifact string) {
@@ -84,7 +82,7 @@ func (p *patience) extend(to time.Time) {
 }
 
 func (p *patience) ended(now time.Time) bool {
-	return now.Sub(p.active) > exportWait || now.Sub(p.hopeful) > p.forFailing
+	return now.Sub(p.active) > exportWait || now.Sub(p.hopeful) > failingWait
 }
 
 // streak is a run of failures.

@@ -18,11 +18,21 @@ const (
 // artifacts pass those rows on to the nodes that were down. The zero value is none.
 type Confirmation struct {
 	// Revision is higher for each later confirmation of a log.
-	Revision uint64
+	Revision uint64 `json:"revision,string"`
 	// CompleteTo is the revision up to which the confirmed store had missed nothing.
-	CompleteTo uint64
+	CompleteTo uint64 `json:"complete_to,string"`
 	// Inferred is true if there may have been no confirmation at all; see ConfirmationOf.
-	Inferred bool
+	Inferred bool `json:"inferred,omitempty"`
+}
+
+// NewConfirmation returns the confirmation of a store's present rows.
+func NewConfirmation(s store.Snapshot) (Confirmation, error) {
+	received, err := ReadPassed(s)
+	c := Confirmation{Revision: s.Cursor().Revision(), CompleteTo: received.CompleteTo}
+	if received.MissedTo == 0 {
+		c.CompleteTo = received.Settled
+	}
+	return c, err
 }
 
 // Op returns the op that records c in a store, or removes the record if c is the zero value.

@@ -94,7 +94,7 @@ func AppendComplete(ops []store.Op, s store.Store, next kv.Cursor, auditBegins b
 	if err != nil {
 		return ops, err
 	}
-	if facts.Mirror {
+	if facts.Mirror || facts.Loading { // such a store has never been complete
 		return append(ops, forget), nil
 	}
 

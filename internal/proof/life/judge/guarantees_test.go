@@ -49,7 +49,7 @@ var firstTierTests = map[string]string{
 	"Crash":                         "runtime/store/pebblestore TestPowerLoss",
 	"NATS is down":                  "internal/proof/nodes TestCloseAndRestartWhileNATSHangs",
 	"Expired cursor":                "internal/proof/repairs TestCursorExpired",
-	"Evicted rows":                  "internal/proof/healing TestAHandOverIsMadeOnRequestAndThenRemoved",
+	"Evicted rows":                  "internal/proof/healing TestANewNodeGetsTheRowsWithoutStorageInNATS",
 	"Bucket re-created or restored": "internal/proof/repairs TestBucketReplacedOrRewound",
 	"Full disk":                     "runtime/store/pebblestore TestLowSpaceStopsWritesOnly",
 	"Locking":                       "runtime/store/pebblestore TestConformance",

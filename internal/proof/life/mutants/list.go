@@ -61,8 +61,8 @@ var All = []Mutant{
 		Event: "purge a marker", Check: "an audit finds a delete whose marker was purged",
 	},
 	{
-		Name: "handover", Guarantee: "Evicted rows", Fault: "a node without the option passes no rows on",
-		File: "internal/node/heal/standby.go", At: "func WhenRowsAreKept(", Then: "return",
+		Name: "pages", Guarantee: "Evicted rows", Fault: "a node without the option passes no rows on",
+		File: "internal/node/heal/node.go", At: "func (n *node) listen(", Then: "return false",
 		Event: "replace every node", Check: "a fleet with default options keeps its rows through a rollout",
 	},
 	{

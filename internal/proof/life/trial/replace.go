@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// replacedAge is the bucket's max age. A hand-over must take less than half of it.
+	// replacedAge is the bucket's max age.
 	replacedAge = 8 * time.Second
 	// writerRows is how many rows each writer has. It changes them so slowly that it mostly meets evicted ones.
 	writerRows, writerPause = 120, 100 * time.Millisecond

@@ -1,0 +1,363 @@
+package follower
+
+import (
+	"context"
+	"errors"
+	"os"
+	"sync/atomic"
+
+	"github.com/typedfold/fold/internal/follow/kept"
+	"github.com/typedfold/fold/internal/follow/machine"
+	"github.com/typedfold/fold/internal/store/layout"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/repair"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// This file records which evicted updates the store may have missed, and holds the fold back while its peers may
+// supply them. Package heal asks the peers, in an Attempt after each first load and each loss.
+//
+// A new store is still in its first load until an attempt releases it, also after a restart. A store that has served
+// before waits only until an attempt has ended, whatever its result.
+
+// fillState belongs to the loop, except for the atomic fields.
+type fillState struct {
+	record kept.Record
+	// awaits is true until a new store is released. releasing is true while the result of an attempt is committed.
+	awaits, releasing bool
+	// settled is the highest settled revision that was committed. No later loss is of an earlier revision.
+	settled uint64
+	// triedTo is Attempt.AsOf of the last attempt that has ended.
+	triedTo uint64
+	// epoch changes when record starts over, which voids a running attempt. restored is true while that is due.
+	epoch    uint64
+	restored bool
+
+	// lack is why a new store can't be released, or nil.
+	lack atomic.Pointer[error]
+	// paging counts the passes that run.
+	paging atomic.Int32
+	// wasBounded is true once a max age or a size limit may have evicted rows of the store.
+	wasBounded atomic.Bool
+}
+
+// loadFill reads the state from the store.
+func (f *Follower) loadFill(facts layout.Facts) (err error) {
+	s := &f.fill
+	if s.record, err = kept.ReadRecord(f.cfg.Store, facts); err != nil {
+		return err
+	}
+	s.settled = facts.Settled
+	if doubt := layout.Doubt(f.draft.PendingAudit); facts.Mirror && doubt != 0 { // it has dropped what it now keeps
+		s.record.Missed = kept.AtFirstLoad(doubt)
+	}
+	if !f.cfg.HasPeers || f.cfg.Adopted != nil {
+		return nil
+	}
+
+	if _, err := os.Stat(f.lackPath()); err == nil && layout.Doubt(facts.Audit) != 0 {
+		s.record.Shown = true
+	}
+	s.awaits = facts.Loading || !f.draft.Resumed || s.record.Shown
+	f.draft.Resumed = !s.awaits
+	f.draft.AwaitsRows, f.draft.Filling = s.awaits, s.awaits
+	return nil
+}
+
+func (f *Follower) lackPath() string { return store.SidePath(f.cfg.Store.Info().Path, layout.LackFile) }
+
+// startOver replaces what the store has missed, since its rows now have another origin.
+func (s *fillState) startOver(missed kept.Missed) {
+	s.record, s.settled, s.triedTo, s.restored = kept.Record{Missed: missed}, 0, 0, false
+	s.epoch++
+}
+
+// noteMissed brings the record in line with the machine's doubts.
+func (f *Follower) noteMissed() {
+	s, lostUpTo := &f.fill, f.m.LostUpTo()
+	switch {
+	case s.restored && f.m.TakingOver():
+		// The store now misses only what both it and the exporter have missed. A new one counts as begun in time, since
+		// an artifact is a way out of the wait, however old it is.
+		missed := s.record.Lose(s.settled, lostUpTo).EvictedUpTo(lostUpTo)
+		if f.repairs.startedAt.IsNone() {
+			missed = kept.Missed{}.Lose(0, lostUpTo)
+		}
+		s.startOver(missed)
+	case lostUpTo == 0 && !s.awaits:
+		s.record = kept.Record{}
+	case lostUpTo > s.record.AsOf:
+		s.record.Missed = s.record.Lose(max(s.record.AsOf, s.settled), lostUpTo)
+	}
+}
+
+// missedRecord returns the value of layout.MetaMissed.
+func (f *Follower) missedRecord() string {
+	f.noteMissed()
+	if f.m.LostUpTo() == 0 && !f.fill.awaits {
+		return ""
+	}
+	f.fill.record.Log = f.LogCreated()
+	return string(f.fill.record.Bytes())
+}
+
+// isFilling returns Status.Filling.
+func (f *Follower) isFilling() bool {
+	if f.fill.awaits || f.fill.releasing {
+		return true
+	}
+	isUntried := f.cfg.HasPeers && f.m.LostUpTo() > f.fill.triedTo
+	return isUntried && f.policy(f.Retention(), kv.Cursor{SeenEvicting: f.m.SeenEvicting()}).HasKeptRows()
+}
+
+// SetLack records why a new store can't be released. nil ends that.
+func (f *Follower) SetLack(why error) {
+	if why == nil {
+		f.fill.lack.Store(nil)
+		return
+	}
+	f.fill.lack.Store(&why)
+	f.WakeWaits()
+}
+
+// Lack returns what SetLack has recorded.
+func (f *Follower) Lack() error {
+	if why := f.fill.lack.Load(); why != nil {
+		return *why
+	}
+	return nil
+}
+
+// AwaitFill waits until the peers have been asked for all that the store has missed so far. It fails like WaitSettled,
+// or with Lack.
+func (f *Follower) AwaitFill(ctx context.Context) error {
+	lostUpTo := f.Status().lostUpTo
+	return f.WaitFor(ctx, 0, func(s *Status) (bool, error) {
+		return !s.Filling || (!s.AwaitsRows && s.triedTo >= lostUpTo), f.Lack()
+	})
+}
+
+// ErrInterrupted means that the watch has ended or the store's rows were replaced during an Attempt.
+var ErrInterrupted = errors.New("the watch has ended")
+
+// inLoop is an event that runs a function.
+type inLoop func() machine.Input
+
+func (e inLoop) handle(*Follower) machine.Input { return e() }
+
+// Attempt is one attempt to get from the peers what the store has missed. It is for one goroutine.
+type Attempt struct {
+	f     *Follower
+	epoch uint64
+	// AsOf is the last revision that the attempt is about. The fold has applied it.
+	AsOf uint64
+	// Record is what the store has missed, as of the last call.
+	kept.Record
+	// AwaitsRows is that of Status, and PurgeSeen that of layout.Facts, if a peer can end it.
+	AwaitsRows bool
+	PurgeSeen  uint64
+}
+
+// BeginAttempt needs a fold whose Status.Loaded is true.
+func (f *Follower) BeginAttempt(ctx context.Context) (*Attempt, error) {
+	a := &Attempt{f: f}
+	if seen := f.log.purgeSeen.get(); seen != layout.AnyRevision {
+		a.PurgeSeen = seen
+	}
+	err := a.change(ctx, true, func() machine.Input {
+		a.epoch, a.AwaitsRows = f.fill.epoch, f.fill.awaits
+		a.AsOf = max(f.fill.record.AsOf, a.PurgeSeen)
+		if a.AsOf == 0 {
+			a.AsOf = f.m.Committed().Revision()
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return a, f.awaitCursor(ctx, min(a.AsOf, f.Status().Head)) // a doubt about an empty log ends at revision 1
+}
+
+// awaitCursor is waitCursor for a revision that may be of a key outside the scope. It also ends with the watch.
+func (f *Follower) awaitCursor(ctx context.Context, revision uint64) error {
+	return f.WaitFor(ctx, revision, func(s *Status) (bool, error) {
+		if s.watch == nil {
+			return false, ErrInterrupted
+		}
+		return s.Cursor.Revision() >= revision, nil
+	})
+}
+
+// isVoid reports whether the attempt may change nothing now. It belongs to the loop.
+func (a *Attempt) isVoid() bool {
+	return a.f.watch == nil || a.f.draft.logChanged || a.epoch != a.f.fill.epoch
+}
+
+// change calls do in the loop, and waits for that. do returns an input for the machine, or nil.
+func (a *Attempt) change(ctx context.Context, isFirst bool, do func() machine.Input) error {
+	f, done := a.f, make(chan error, 1)
+	step := inLoop(func() machine.Input {
+		if a.f.noteMissed(); !isFirst && a.isVoid() {
+			done <- ErrInterrupted
+			return nil
+		}
+		in := do()
+		a.Record = f.fill.record
+		done <- nil
+		return in
+	})
+
+	select {
+	case f.inbox <- step:
+	case <-f.ctx.Done():
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	select {
+	case err := <-done:
+		return err
+	case <-f.ctx.Done():
+		return ErrStopped
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// Refresh reads Record again.
+func (a *Attempt) Refresh(ctx context.Context) error {
+	return a.change(ctx, false, func() machine.Input { return nil })
+}
+
+// Narrow records that the log has evicted nothing after a revision, by a reading from after BeginAttempt.
+func (a *Attempt) Narrow(ctx context.Context, evictedUpTo uint64) error {
+	return a.change(ctx, false, func() machine.Input {
+		if r := &a.f.fill.record; r.AsOf <= a.AsOf { // a later loss may be later than the reading too
+			r.Missed = r.EvictedUpTo(evictedUpTo)
+		}
+		return nil
+	})
+}
+
+// NoteEviction records that the log has evicted rows under earlier settings, which the store may lack.
+func (a *Attempt) NoteEviction(ctx context.Context) error {
+	return a.change(ctx, false, func() machine.Input {
+		a.f.fill.wasBounded.Store(true)
+		return machine.RetentionRead{Evicted: true, AuditReasons: kv.AuditListing, Head: a.AsOf}
+	})
+}
+
+// IsCurrent reports whether the store has missed nothing since the attempt began, as of the last call.
+func (a *Attempt) IsCurrent() bool { return a.Record.AsOf <= a.AsOf }
+
+// End ends the pending audit if the store lacks nothing any more, and lets those go on who wait for the attempt. It
+// releases a new store.
+func (a *Attempt) End(ctx context.Context) error {
+	f := a.f
+	if err := a.change(ctx, false, func() machine.Input { return a.filled(false, a.otherReasons()) }); err != nil {
+		return err
+	}
+
+	var mustCommit bool
+	err := a.change(ctx, false, func() machine.Input {
+		s := &f.fill
+		mustCommit = s.awaits || f.m.LostUpTo() != layout.Doubt(f.draft.PendingAudit)
+		s.awaits, s.record.Shown, s.releasing = false, false, mustCommit
+		if !mustCommit {
+			s.triedTo = max(s.triedTo, a.AsOf)
+			f.checkHydrated()
+		}
+		return nil
+	})
+	if err != nil || !mustCommit {
+		return err
+	}
+
+	f.SetLack(nil)
+	err = a.commit(ctx, &pageChanges{})
+	if a.AwaitsRows && err == nil {
+		_ = os.Remove(f.lackPath()) // most stores have none
+	}
+	f.post(inLoop(func() machine.Input {
+		s := &f.fill
+		s.releasing, s.awaits = false, a.AwaitsRows && err != nil
+		if err == nil && a.epoch == s.epoch {
+			s.triedTo = max(s.triedTo, a.AsOf)
+		}
+		f.checkHydrated()
+		return nil
+	}))
+	return err
+}
+
+// otherReasons returns the reasons for the pending audit that are not about evicted updates. It belongs to the loop.
+func (a *Attempt) otherReasons() kv.AuditReason {
+	return a.f.draft.PendingAudit.Why &^ kv.AuditListing
+}
+
+// filled returns the machine's input for the present record. It belongs to the loop.
+func (a *Attempt) filled(checked bool, inherited kv.AuditReason) machine.Input {
+	f := a.f
+	lostUpTo := f.m.LostUpTo()
+	if lostUpTo > a.AsOf || (lostUpTo == 0 && !checked) {
+		return nil
+	}
+	if checked && f.m.Doubts().UnmarkedTo != 0 { // it would mark the rows that the peer has just confirmed
+		f.endAudit()
+	}
+
+	whole := f.fill.record.UpTo(kept.PrefixesOf(f.cfg.Scope)) == 0 && f.notes.unconfirmed.Load() == 0
+	if whole {
+		f.audits.loadDoubt = 0
+	}
+	return machine.Filled{AsOf: a.AsOf, Checked: checked, Whole: whole, Inherited: inherited}
+}
+
+// marksAtOnce is how many marks Confirm removes in one commit.
+const marksAtOnce = 4096
+
+// Confirm declares the store's rows correct, on an operator's word.
+func (a *Attempt) Confirm(ctx context.Context) error {
+	f := a.f
+	snap, err := f.cfg.Store.Snapshot()
+	if err != nil {
+		return err
+	}
+	confirmation, err := layout.NewConfirmation(snap)
+	if err = errors.Join(err, snap.Close()); err != nil {
+		return err
+	}
+	if err := a.change(ctx, false, func() machine.Input { return a.filled(true, a.otherReasons()) }); err != nil {
+		return err
+	}
+
+	for more := true; more; {
+		marks := &pageChanges{asOf: a.AsOf}
+		all := store.WithPrefix([]byte{byte(store.SpaceUnconfirmed)})
+		err := store.Each(ctx, f.cfg.Store, all, func(it store.Iterator) (bool, error) {
+			confirmed := repair.Change{Update: kv.Update{Key: store.NATSKey(it.Key())}, Note: repair.NoteConfirmed}
+			marks.changes = append(marks.changes, confirmed)
+			return len(marks.changes) < marksAtOnce, nil
+		})
+		if err == nil {
+			err = a.commit(ctx, marks)
+		}
+		if err != nil || marks.doubted {
+			return errors.Join(err, ErrInterrupted)
+		}
+		more = len(marks.changes) == marksAtOnce
+	}
+
+	err = a.change(ctx, false, func() machine.Input {
+		if k := f.cfg.Safety; k != nil {
+			k.Record(confirmation)
+		}
+		scope := kept.PrefixesOf(f.cfg.Scope)
+		f.fill.record.Missed = f.fill.record.Filled(scope, scope, kept.Missed{}, a.AsOf)
+		f.log.purgeSeen.clear(layout.AnyRevision)
+		return a.filled(true, 0)
+	})
+	if err != nil {
+		return err
+	}
+	return a.commit(ctx, &pageChanges{})
+}

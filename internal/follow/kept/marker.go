@@ -1,0 +1,134 @@
+package kept
+
+import (
+	"regexp"
+	"slices"
+	"time"
+
+	"github.com/typedfold/fold/internal/kv/eviction"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// This file has the rules of markers. A log can't tell an eviction from an overwrite, but a node that keeps an evicted
+// row can. Its marker tells a new store that there are rows to wait for, even if no node answers.
+
+// Table is a table that keeps its evicted rows.
+type Table struct {
+	// Pattern is its key pattern, and Prefix what all its keys begin with.
+	Pattern, Prefix string
+	// Owns reports whether a key is of this table.
+	Owns func(key string) bool
+}
+
+var variable = regexp.MustCompile(`\{[^}]*\}`)
+
+// Shape returns a key pattern without the names of its variables, which a release may change.
+func Shape(pattern string) string { return variable.ReplaceAllString(pattern, "*") }
+
+// Marker says that a node keeps rows of a table which the log has evicted, or is about to evict.
+type Marker struct {
+	// Table is the Shape of its pattern. Prefixes are those of the table's keys in the node's scope.
+	Table    string   `json:"table"`
+	Prefixes []string `json:"prefixes"`
+	// Oldest is a revision at or below that of each such row. A store has the rows if it followed the log by then, or
+	// has taken them from one that did.
+	Oldest uint64 `json:"oldest,string"`
+	// Before is Gaps.Before of the node. Only a node that began earlier can have older rows.
+	Before uint64 `json:"before,string,omitempty"`
+}
+
+// Markers is what the roster says about one log.
+type Markers struct {
+	All []Marker
+	// GivenUp is the revision up to which an operator has given the rows up, or 0.
+	GivenUp uint64
+}
+
+// Standing returns the markers of a table that concern some prefixes.
+func (s Markers) Standing(t Table, prefixes []string) (found []Marker) {
+	for _, m := range s.All {
+		if m.Table == Shape(t.Pattern) && m.Oldest > s.GivenUp && len(Overlap(m.Prefixes, prefixes)) > 0 {
+			found = append(found, m)
+		}
+	}
+	return found
+}
+
+// Lacked returns the first table whose rows a store must wait for, or false if there is none.
+func (s Markers) Lacked(tables []Table, scope []string, missed Missed) (Table, bool) {
+	for _, t := range tables {
+		for _, m := range s.Standing(t, scope) {
+			if !m.IsMet(scope, missed) {
+				return t, true
+			}
+		}
+	}
+	return Table{}, false
+}
+
+// IsMet reports whether a store has the marker's rows, as far as they are in its scope. Its later losses don't count:
+// often a whole fleet has one, and its rollout must still finish.
+func (m Marker) IsMet(scope []string, missed Missed) bool {
+	beganTooLate := func(prefix string) bool { return missed.Over(prefix).Before >= m.Oldest }
+	return !slices.ContainsFunc(Overlap(m.Prefixes, scope), beganTooLate)
+}
+
+// MayBeEndedBy reports whether a store would have each row that the marker stands for.
+func (m Marker) MayBeEndedBy(scope []string, missed Missed) bool {
+	isOutside := func(prefix string) bool { return !covers(scope, prefix) }
+	return !slices.ContainsFunc(m.Prefixes, isOutside) && missed.UpTo(m.Prefixes) < m.Oldest
+}
+
+// Unmarked returns the prefixes of a table in a store's scope for which no marker says as much as the store could.
+func (s Markers) Unmarked(t Table, scope []string, missed Missed) []string {
+	standing := s.Standing(t, scope)
+	return slices.DeleteFunc(Overlap(scope, []string{t.Prefix}), func(prefix string) bool {
+		before := max(missed.Over(prefix).Before, s.GivenUp)
+		return slices.ContainsFunc(standing, func(m Marker) bool {
+			return covers(m.Prefixes, prefix) && min(m.Before, m.Oldest-1) <= before
+		})
+	})
+}
+
+// NewMarker returns the marker of a store whose oldest row under some prefixes has a revision. The store itself meets
+// it, and so does each store that takes its rows.
+func NewMarker(t Table, prefixes []string, oldest uint64, missed Missed) Marker {
+	m := Marker{Table: Shape(t.Pattern), Prefixes: prefixes}
+	for _, prefix := range prefixes {
+		m.Before = max(m.Before, missed.Over(prefix).Before)
+	}
+	m.Oldest = max(oldest, m.Before+1)
+	return m
+}
+
+const (
+	// A row is at risk for the last tenth of the max age, but for no more than longestLead.
+	leadShare, longestLead = 10, time.Minute
+	// Under a size limit, the oldest quarter of the revisions is at risk once the log is three quarters full.
+	oldestShare, nearlyFull = 4, 0.75
+)
+
+// RiskBegins returns the server time from which a value that was written at a time is at risk of its max age. It
+// returns false if the log has none.
+func RiskBegins(written int64, log kv.LogInfo) (time.Time, bool) {
+	maxAge := log.Retention.MaxAge
+	return time.Unix(0, written).Add(maxAge - min(maxAge/leadShare, longestLead)), maxAge > 0
+}
+
+// AtRisk reports whether the log may have evicted a value at the server time now, or may soon. A marker is written that
+// early, since all nodes may stop right after the eviction. It does no harm while the log still has the value.
+func AtRisk(revision uint64, written int64, log kv.LogInfo, now time.Time) bool {
+	begins, ages := RiskBegins(written, log)
+	isAmongOldest := revision <= log.First+(log.Last-min(log.First, log.Last))/oldestShare
+	return (ages && !now.Before(begins)) || (isAmongOldest && MayFill(log, 0, 0))
+}
+
+// MayFill reports whether a log with a size limit is nearly full after some more messages with some bytes.
+func MayFill(log kv.LogInfo, messages, bytes uint64) bool {
+	if !eviction.Of(log.Retention).BySize() {
+		return false
+	}
+	isNearly := func(used, limit uint64) bool { return limit > 0 && float64(used) >= nearlyFull*float64(limit) }
+	isUnknown := log.MaxBytes == 0 && log.MaxMessages == 0
+	return isUnknown || isNearly(log.Bytes+bytes, log.MaxBytes) || isNearly(log.Messages+messages, log.MaxMessages)
+}

@@ -1,0 +1,68 @@
+package kept
+
+import "github.com/typedfold/fold/runtime/protocol"
+
+// This file decides what a page does to one key. A page is a small artifact, but its node may have missed updates too:
+//
+//	revision 5   a = 1
+//	revision 6   b = 1
+//	revision 7   delete a    evicted; this store has missed it
+//	revision 8   delete b    evicted; the peer has missed it
+//
+// The peer has received revision 5 and has no row a, so it has applied a delete, and this store removes the row. In the
+// same way this store knows that b was deleted, so it does not take the peer's row.
+
+// Seen is what is known about one key. The store must have applied all that the peer had.
+type Seen struct {
+	Own, Peer protocol.KeyState
+	// PeerUnconfirmed is true if the peer may have missed a change of its row.
+	PeerUnconfirmed bool
+	// MissedPeers is true if the store may have missed the revision of the peer's row, and PeerMissedOwn if the peer
+	// may have missed that of the store's row.
+	MissedPeers, PeerMissedOwn bool
+	// ListsAll is true if the page would have any row of the peer.
+	ListsAll bool
+}
+
+// Verdict is what a page does to a key.
+type Verdict uint8
+
+const (
+	// Leave means that the peer knows no better. The store's row stays as doubtful as it is.
+	Leave Verdict = iota
+	// Confirm means that the store's row is right.
+	Confirm
+	// Take means that the peer's row replaces it, unless MayTake forbids that. It is as doubtful as on the peer.
+	Take
+	// Remove means that the row was deleted.
+	Remove
+)
+
+// Settle returns the verdict on a key.
+func Settle(s Seen) Verdict {
+	switch {
+	case !s.Own.Present && s.Peer.Present && s.MissedPeers:
+		return Take
+	case !s.Own.Present:
+		return Leave
+	case !s.Peer.Present && s.ListsAll && !s.PeerMissedOwn:
+		return Remove
+	case !s.Peer.Present:
+		return Leave
+	case s.Peer.Revision > s.Own.Revision:
+		return Take
+	case s.PeerUnconfirmed, s.Peer.Revision < s.Own.Revision && s.PeerMissedOwn:
+		return Leave
+	}
+	return Confirm
+}
+
+// MayTake reports whether a key without a row may get a peer's row of a revision. The peer had settled asOf. The store
+// remembers the deletes after deletesSince, and deletedAt is the key's latest among them, or 0. If it has forgotten
+// some that the peer had not applied, the page must be asked for again.
+func MayTake(revision, asOf, deletesSince, deletedAt uint64) (may, askAgain bool) {
+	if deletesSince > asOf {
+		return false, true
+	}
+	return deletedAt <= revision, false
+}

@@ -1,0 +1,215 @@
+package heal
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/typedfold/fold/internal/follow/follower"
+	"github.com/typedfold/fold/internal/follow/kept"
+	"github.com/typedfold/fold/internal/kv/eviction"
+	"github.com/typedfold/fold/internal/store/layout"
+	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/internal/sys/pace"
+	"github.com/typedfold/fold/internal/sys/task"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// This file decides when a node asks its peers for the evicted updates that it may have missed. It asks after its first
+// load and after each loss, and goes on asking for as long as it has a doubt. pass.go takes the rows, and newstore.go
+// says when a new store may start.
+
+var (
+	// lackEvery is how often a new store that waits asks again. A thousand such nodes ask 200 times a second.
+	lackEvery = task.Pace{Least: time.Second, Share: 5 * time.Millisecond}
+	// doubtEvery is the time to which the pause of another node grows.
+	doubtEvery = task.Pace{Least: 30 * time.Second, Share: 100 * time.Millisecond}
+)
+
+const (
+	// confirmEvery is how often a node with a doubt looks whether fold confirm ends it.
+	confirmEvery = time.Second
+	// loadAttempts limits the attempts of a new store that misses further updates during each.
+	loadAttempts = 3
+)
+
+// filler is the task that gets rows from the peers.
+type filler struct {
+	*node
+	scope []string
+	// nextAt is when the node asks again unless it has a new loss. asks counts the attempts since the last one.
+	nextAt time.Time
+	asks   int
+
+	survey survey
+	search search
+}
+
+func (n *node) fill() {
+	x := &filler{node: n, scope: kept.Overlap(kept.PrefixesOf(n.f.Scope()), []string{""})}
+	n.tasks.Add(task.Task{
+		Name: "get rows from peers", Do: x.run, Wake: []*task.Signal{&n.tasks.Changed, &n.announced},
+		Finish: x.search.dropPass,
+	})
+}
+
+func (x *filler) run(ctx context.Context) (task.Next, error) {
+	s := x.f.Status()
+	if !s.IsWatching() {
+		return task.Next{}, nil
+	}
+	if x.isAnnounced.Swap(false) || (s.Filling && !s.AwaitsRows) {
+		x.nextAt, x.asks = time.Time{}, 0
+	}
+	if s.AwaitsRows && time.Now().Before(x.nextAt) {
+		return task.Next{At: x.nextAt}, nil
+	}
+	if s.AwaitsRows { // this runs beside the load
+		if err := x.surveyBucket(ctx); err != nil {
+			return x.hold(ctx, err), nil
+		}
+	}
+	if s = x.f.Status(); !s.Loaded {
+		return task.Next{}, nil
+	}
+	if !s.AwaitsRows && !x.hasDoubt(&s) {
+		if s.PendingAudit.Why != 0 { // a sign of a purge, or a new limit, sends no signal
+			return task.After(listenEvery), nil
+		}
+		return task.Next{}, nil
+	}
+
+	var err error
+	switch {
+	case !s.AwaitsRows && x.isConfirmed(&s):
+		err = x.confirm(ctx)
+	case !time.Now().Before(x.nextAt):
+		err = x.attempt(ctx)
+		x.asks++
+		x.nextAt = time.Now().Add(pace.Jitter(x.pause()))
+	}
+	if lack, waits := errors.AsType[*lackError](err); waits {
+		return x.hold(ctx, lack), nil
+	}
+	if err != nil || s.AwaitsRows {
+		x.nextAt = time.Time{}
+		return task.Next{At: time.Now(), Rest: roleRest}, err
+	}
+	return task.Next{At: time.Now().Add(min(confirmEvery, time.Until(x.nextAt))), Rest: roleRest}, nil
+}
+
+// hasDoubt reports whether a peer's rows could help a store that has been released.
+func (x *filler) hasDoubt(s *follower.Status) bool {
+	purgeSeen := x.f.PurgeSeen()
+	hasGap := purgeSeen != 0 && purgeSeen != layout.AnyRevision && s.PendingAudit.Why != 0
+	hasMissed := s.Filling || layout.Doubt(s.PendingAudit) != 0 || s.Unconfirmed > 0
+	return (hasMissed || hasGap) && x.keepsRows()
+}
+
+// pause returns the time until a node that has a doubt asks again.
+func (x *filler) pause() time.Duration {
+	if isOutOfReach(x.search.failure) {
+		return task.DeniedPause
+	}
+	return backoff.Double(x.tasks.Stretch(lackEvery), x.asks-1, x.tasks.Stretch(doubtEvery))
+}
+
+// attempt takes what the peers have. It returns a *lackError if a new store must go on waiting.
+func (x *filler) attempt(ctx context.Context) (err error) {
+	var a *follower.Attempt
+	for range loadAttempts {
+		if a, err = x.f.BeginAttempt(ctx); err != nil {
+			return err
+		}
+		if !x.keepsRows() && !x.survey.showsEviction {
+			break
+		}
+		passes := x.passes.Load()
+		if err := x.takeRows(ctx, a); err != nil {
+			return err
+		}
+		if !a.AwaitsRows || a.IsCurrent() || x.passes.Load() == passes {
+			break
+		}
+	}
+
+	if a.AwaitsRows {
+		if err := x.checkNothingLacks(ctx, a); err != nil {
+			return err
+		}
+		x.takeLastGood(ctx, a)
+		x.listen(true)
+	}
+	x.search.dropPass()
+	if x.f.Lack() != nil {
+		x.Logger.Info("fold: this node no longer waits for rows", "bucket", x.Bucket)
+	}
+	return a.End(ctx)
+}
+
+// takeRows asks for what the log's present state does not rule out.
+func (x *filler) takeRows(ctx context.Context, a *follower.Attempt) error {
+	if a.AwaitsRows && !x.keepsRows() {
+		if err := a.NoteEviction(ctx); err != nil {
+			return err
+		}
+	}
+	log, _ := x.f.Reading()
+	if x.f.Status().Filling {
+		var err error
+		if log, err = x.f.ReadLog(ctx); err != nil {
+			return err
+		}
+		if err := a.Narrow(ctx, x.evictedUpTo(log)); err != nil {
+			return err
+		}
+	}
+
+	if err := x.askPeers(ctx, a, log); err != nil {
+		return err
+	}
+	// Without this, one overwrite in a new bucket would make its first nodes report missing rows.
+	isFirstNode := a.AwaitsRows && x.search.isAlone && !x.survey.showsEviction
+	if isFirstNode && eviction.TooYoungToEvict(log) {
+		return a.Narrow(ctx, 0)
+	}
+	return nil
+}
+
+// evictedUpTo returns a revision after which the log has evicted nothing.
+func (x *filler) evictedUpTo(log kv.LogInfo) uint64 {
+	if x.f.Policy(log.Retention).ListsAllRows() && !x.survey.showsEviction {
+		return 0
+	}
+	return eviction.UpTo(log)
+}
+
+// isConfirmed reports whether fold confirm asks to end the node's present doubt.
+func (x *filler) isConfirmed(s *follower.Status) bool {
+	doubt := max(layout.Doubt(s.PendingAudit), s.UnmarkedTo)
+	if x.Dir == "" || (doubt == 0 && s.Unconfirmed == 0) {
+		return false
+	}
+
+	var log int64
+	var upTo uint64
+	text, _ := os.ReadFile(store.SidePath(x.Dir, layout.ConfirmedGapFile)) // it exists only while the command runs
+	_, err := fmt.Sscan(string(text), &log, &upTo)
+	return err == nil && log == x.f.LogCreated() && upTo >= doubt
+}
+
+func (x *filler) confirm(ctx context.Context) error {
+	x.search.dropPass()
+	a, err := x.f.BeginAttempt(ctx)
+	if s := x.f.Status(); err != nil || !x.isConfirmed(&s) { // it may have missed more meanwhile
+		return err
+	}
+	if err := a.Confirm(ctx); err != nil {
+		return err
+	}
+	x.Logger.Info("fold: an operator has confirmed the rows of this node", "bucket", x.Bucket, "revision", a.AsOf)
+	return a.End(ctx)
+}

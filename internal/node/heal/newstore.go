@@ -1,0 +1,214 @@
+package heal
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/typedfold/fold/internal/follow/follower"
+	"github.com/typedfold/fold/internal/follow/kept"
+	"github.com/typedfold/fold/internal/store/layout"
+	"github.com/typedfold/fold/internal/sys/failure"
+	"github.com/typedfold/fold/internal/sys/pace"
+	"github.com/typedfold/fold/internal/sys/task"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// This file has the rule for a new store: if it knows of rows that it lacks, it waits for them. It knows from a node
+// that holds the rows of an earlier bucket, from a marker, or from a peer that has begun to send some.
+
+const (
+	// holderGrace is how much longer than the roster a holder may take to reply. A tool that listens to all subjects
+	// keeps the server from saying that there is none, and must not delay every new node by more.
+	holderGrace = 250 * time.Millisecond
+	// offerLasts is how long a new store waits for a peer that has made an offer, and then falls silent.
+	offerLasts = time.Minute
+	// maxLastGood limits the rejected keys for which a new store asks.
+	maxLastGood = 100_000
+)
+
+// survey is what a new store has found out about its bucket.
+type survey struct {
+	// log is the bucket's creation time once the survey has found no holder, and otherwise 0.
+	log int64
+	// heldAt is when a holder last replied.
+	heldAt time.Time
+	// showsEviction is true if a marker or a peer says that the bucket has evicted rows, whatever its settings are.
+	showsEviction bool
+}
+
+// surveyBucket asks for holders and reads the markers, unless that has been done for this bucket. It returns why the
+// store must wait.
+func (x *filler) surveyBucket(ctx context.Context) error {
+	log, _ := x.f.Reading()
+	s, created := &x.survey, x.f.LogCreated()
+	if s.log == created {
+		return nil
+	}
+	wasHeld := !s.heldAt.IsZero()
+
+	var r roster
+	var unread error
+	asking, stop := context.WithCancel(ctx)
+	defer stop()
+	read := make(chan struct{})
+	go func() {
+		defer close(read)
+		began := time.Now()
+		if !log.Mirror || x.keepsRows() { // the roster is beyond a link that may be down
+			r, unread = x.readMarkers(ctx, log)
+		}
+		if !wasHeld {
+			time.AfterFunc(holderGrace+time.Since(began), stop)
+		}
+	}()
+	reply, replied := askHolders(asking, x.JS.Conn(), x.Bucket, x.Domains(), created)
+	<-read
+
+	if replied && reply == holdsLost {
+		s.heldAt = time.Now()
+	}
+	// A holder may be reconnecting.
+	isHeld := time.Since(s.heldAt) < aloneAfter && (!replied || reply == holdsLost)
+	if isHeld && !isRecovered(ctx, x.JS, x.Bucket, created) {
+		return &HeldError{Bucket: x.Bucket, Exists: true, flags: x.flags()}
+	}
+	if unread != nil || wasHeld {
+		// Unless the bucket answers, silence may come from an outage. And it may have been filled during the wait.
+		now, err := x.f.ReadLog(ctx)
+		if err == nil && wasHeld {
+			err = x.f.WaitSettled(ctx, now.Last)
+		}
+		if err != nil {
+			return errRetry
+		}
+	}
+
+	isMarked := func(t kept.Table) bool { return len(r.Standing(t, x.scope)) > 0 }
+	*s = survey{log: created}
+	s.showsEviction = reply == keepsEvicted || slices.ContainsFunc(x.f.KeptTables(), isMarked)
+	return nil
+}
+
+// errRetry is a failure that the follower reports, or that passes by itself.
+var errRetry = errors.New("the bucket does not answer")
+
+// checkNothingLacks returns a *lackError if the store must wait.
+func (x *filler) checkNothingLacks(ctx context.Context, a *follower.Attempt) error {
+	mayLack := func(prefix string) bool { return a.Over(prefix).Before != 0 }
+	evicts := x.keepsRows() || x.survey.showsEviction
+	if !evicts || !slices.ContainsFunc(x.scope, mayLack) {
+		return nil
+	}
+
+	// A marker may have been written during the load.
+	log, _ := x.f.Reading()
+	lack := &lackError{bucket: x.Bucket, flags: x.flags(), cause: x.search.failure}
+	r, err := x.readMarkers(ctx, log)
+	if err != nil {
+		lack.what, lack.cause = "the roster says whether other nodes keep evicted rows, and can't be read", err
+		return lack
+	}
+	if t, lacks := r.Lacked(x.f.KeptTables(), x.scope, a.Missed); lacks {
+		lack.what = fmt.Sprintf("other nodes have kept rows with keys like %q that the bucket has evicted, "+
+			"and this node lacks them", t.Pattern)
+		return lack
+	}
+
+	isGivenUp := r.GivenUp >= a.Before
+	isOffered := x.search.failure != nil && time.Since(x.search.offeredAt) < offerLasts
+	if (a.Shown || isOffered) && !isGivenUp {
+		lack.what = "another node has begun to send the rows that the bucket has evicted, and this node lacks the rest"
+		lack.isUnmarked = true
+		return lack
+	}
+	return nil
+}
+
+// hold keeps the store waiting for a reason, and returns when to ask again.
+func (x *filler) hold(ctx context.Context, why error) task.Next {
+	x.nextAt = time.Now().Add(pace.Jitter(x.tasks.Stretch(lackEvery)))
+	if why != errRetry && ctx.Err() == nil {
+		if was := x.f.Lack(); was == nil || failure.Hint(was) != failure.Hint(why) {
+			x.Logger.Warn("fold: this node waits for rows, and is not ready", "bucket", x.Bucket, "why", why,
+				"hint", failure.Hint(why))
+		}
+		x.f.SetLack(why)
+	}
+	return task.Next{At: x.nextAt}
+}
+
+// takeLastGood asks for the values that the peers serve in place of those that the store has rejected. It makes one
+// try, since a node that is alone would reject those keys too.
+func (x *filler) takeLastGood(ctx context.Context, a *follower.Attempt) {
+	keys, err := x.rejectedKeys(ctx)
+	if len(keys) == 0 || err != nil { // the fold reports a store that fails
+		return
+	}
+
+	x.expectDenials()
+	hasTables := func(o *kept.Offer) bool { return x.sharedTables(o) == len(x.f.KeptTables()) }
+	isBest := func(o *kept.Offer) bool { return hasTables(o) && slices.Equal(x.covered(o), x.scope) }
+	offers, _, _ := x.peers().offers(ctx, offerQuestion{Prefixes: x.scope, AsOf: a.AsOf}, isBest)
+	for _, o := range offers {
+		prefixes := x.covered(o)
+		if x.sharedTables(o) == 0 || len(prefixes) == 0 {
+			continue
+		}
+		if pass, err := a.BeginPass(o, prefixes, true); err == nil {
+			isElsewhere := func(key string) bool { return len(kept.Overlap(prefixes, []string{key})) == 0 }
+			p := &paging{filler: x, pass: pass, peer: source{Offer: o}}
+			_ = p.takeKeys(ctx, slices.DeleteFunc(slices.Clone(keys), isElsewhere))
+			pass.Close()
+		}
+	}
+}
+
+// rejectedKeys returns the keys of the kept tables that have a rejected value, and no good one.
+func (x *filler) rejectedKeys(ctx context.Context) (keys []string, err error) {
+	rows := x.f.Store()
+	err = store.Each(ctx, rows, store.WithPrefix(layout.RejectionPrefix("")), func(it store.Iterator) (bool, error) {
+		key := store.NATSKey(it.Key())
+		lastGood, _, err := layout.LastGood(rows, key)
+		if lastGood == nil && x.f.StoresRow(key) && kv.ValidKey(key) == nil {
+			keys = append(keys, key)
+		}
+		return len(keys) < maxLastGood, err
+	})
+	return keys, err
+}
+
+// lackError says why a new store waits for evicted rows.
+type lackError struct {
+	what          string
+	bucket, flags string
+	// cause is why they have not come, or nil if no node has offered them.
+	cause error
+	// isUnmarked is true if only this store knows of them.
+	isUnmarked bool
+}
+
+func (e *lackError) Error() string {
+	if e.cause == nil {
+		return e.what + ": no running node offers them"
+	}
+	return fmt.Sprintf("%s: %v", e.what, e.cause)
+}
+
+// Hint returns advice for the operator.
+func (e *lackError) Hint() string {
+	keep := "start a node that has them, and give its NATS user the role exporter"
+	if isOutOfReach(e.cause) {
+		keep = "give this node's NATS user the role restorer"
+	}
+	giveUp := "run `fold confirm --bucket " + e.bucket + e.flags + "`"
+	if e.isUnmarked {
+		giveUp = "start this node again with an empty directory"
+	}
+	return "to keep the rows, " + keep + ", or run `fold confirm \"$STORE\"" + e.flags + "` with the directory of a " +
+		"stopped node or a restored backup; to give them up, " + giveUp + "; if rows should end when the bucket " +
+		"evicts them, set on_age_out: ON_AGE_OUT_DROP on their tables"
+}

@@ -1,0 +1,180 @@
+package heal
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/typedfold/fold/internal/follow/condition"
+	"github.com/typedfold/fold/internal/follow/core"
+	"github.com/typedfold/fold/internal/follow/follower"
+	"github.com/typedfold/fold/internal/nats/jsapi"
+	"github.com/typedfold/fold/internal/nats/natsperm"
+	"github.com/typedfold/fold/internal/sys/task"
+	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// Peering describes how a node takes part in passing rows on.
+type Peering struct {
+	// Asks is true if the fold was built with core.SetHasPeers.
+	Asks bool
+	// Joins is true if the node is a member of the fleet. It then listens even before it has seen a limit.
+	Joins   bool
+	Domains func() Domains
+	// HasRows reports whether the store may have a row of one of the node's tables.
+	HasRows func() bool
+}
+
+// node is what the tasks of one fold share.
+type node struct {
+	Config
+	Peering
+	fold     *runtime.Fold
+	f        *follower.Follower
+	tasks    *task.Group
+	supplier *supplier
+
+	// hasEvicted is true while the node keeps an evicted row, or a marker says that some node does.
+	hasEvicted atomic.Bool
+	// passes counts the passes that have ended, each of which may have brought older rows.
+	passes atomic.Uint64
+	// announced wakes the filler, and evictedChanged the tasks that read hasEvicted.
+	announced, evictedChanged task.Signal
+	isAnnounced               atomic.Bool
+
+	// mu orders the changes of the supplier's groups. isAsking is true while the node stays out of them.
+	mu       sync.Mutex
+	isAsking bool
+}
+
+// PassRowsOn adds the tasks with which f gets evicted rows from its peers and gives them its own, until it is closed.
+// On a bucket that never evicts, they make two requests at the store's first start, and none later.
+func PassRowsOn(c Config, p Peering, f *runtime.Fold) {
+	c.Logger = cmp.Or(c.Logger, slog.Default())
+	n := &node{Config: c, Peering: p, fold: f, f: core.Follower(f), tasks: core.Tasks(f)}
+	if len(n.f.KeptTables()) == 0 {
+		return
+	}
+
+	n.supplier = &supplier{
+		nc: c.JS.Conn(), bucket: c.Bucket, rows: n.f.Store(), scope: n.f.Scope(), kept: n.keptPatterns(),
+		dropped: n.f.DroppedPatterns(), keeps: n.f.StoresRow, settle: n.settle,
+		announced: func() {
+			n.isAnnounced.Store(true)
+			n.announced.Notify()
+		},
+	}
+	n.supplier.start()
+	n.answerAsHolder()
+	n.supplyRows()
+	if p.Asks {
+		n.fill()
+	}
+}
+
+func (n *node) keptPatterns() (patterns []string) {
+	for _, t := range n.f.KeptTables() {
+		patterns = append(patterns, t.Pattern)
+	}
+	return patterns
+}
+
+func (n *node) keepsRows() bool {
+	keeps, _ := n.f.KeepsRows()
+	return keeps
+}
+
+// flags returns what a command needs to reach the node's bucket.
+func (n *node) flags() string { return jsapi.FlagText(jsapi.Prefix(n.JS)) }
+
+// expectDenials keeps the denials of a user who may not ask from the connection's error handler.
+func (n *node) expectDenials() {
+	natsperm.Expect(n.JS.Conn(), natsperm.ExportAsk(n.Bucket), natsperm.ExportReply(n.Bucket))
+}
+
+// settle is supplier.settle.
+func (n *node) settle(ctx context.Context, revision uint64) (settled, unmarkedTo uint64, _ error) {
+	defer n.f.SkipWindows(ctx)()
+	err := n.f.WaitFor(ctx, revision, func(s *follower.Status) (bool, error) {
+		settled, unmarkedTo = s.Settled, s.UnmarkedTo
+		return (s.Hydrated || s.Resumed) && settled >= revision && !s.LogChanged(), nil
+	})
+	if bar := n.fold.Barred(condition.Export); bar != nil && err == nil {
+		err = errors.New(bar.Short) // its finding may quote a path or a value
+	}
+	return settled, unmarkedTo, err
+}
+
+// listenEvery is how often a node looks whether it has seen a limit, which sends no signal.
+const listenEvery = 5 * time.Second
+
+// supplyRows adds the task that keeps the supplier in the right groups. It starts that of the markers too.
+func (n *node) supplyRows() {
+	startMarking := sync.OnceFunc(n.markRows)
+	warnOfRole := sync.OnceFunc(func() {
+		n.Logger.Warn("fold: this node can't pass evicted rows on to new nodes", "bucket", n.Bucket,
+			"hint", "if no other node does, give its NATS user the role exporter; see `fold permissions --help`")
+	})
+	check := func(context.Context) (task.Next, error) {
+		if n.keepsRows() {
+			startMarking()
+		}
+		isBarred := n.listen(false)
+		if hasEvicted := n.hasEvicted.Load(); n.supplier.renew(hasEvicted) && hasEvicted {
+			warnOfRole()
+		}
+		if isBarred { // not every condition ends with a signal
+			return task.After(busyEvery), nil
+		}
+		return task.After(listenEvery), nil
+	}
+	n.tasks.Add(task.Task{
+		Name: "supply rows", Do: check, Wake: []*task.Signal{&n.tasks.Changed, &n.evictedChanged},
+		Finish: n.supplier.stop,
+	})
+}
+
+// listen moves the supplier to the groups that suit the node now. It reports whether the node is unfit for any.
+// isReleased is true if its first load is about to end, so that it is in them when Open returns.
+func (n *node) listen(isReleased bool) (isBarred bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+
+	s, keeps := n.f.Status(), n.keepsRows()
+	isReleased = isReleased || (s.Loaded && !s.Hydrated && !s.Resumed && !s.AwaitsRows)
+	isBarred = !isReleased && n.fold.Barred(condition.Export) != nil
+	var g groups
+	if !isBarred && !n.isAsking && (keeps || n.Joins || n.hasLastGood()) {
+		var err error
+		if g, err = n.supplier.groupsOf(n.f.LogCreated()); err != nil || g.log == 0 { // the fold reports its store
+			g = groups{}
+		} else {
+			g.answersCommands = keeps
+		}
+	}
+	n.supplier.join(g)
+	return isBarred
+}
+
+func (n *node) hasLastGood() bool {
+	found, _ := store.HasAny(n.f.Store(), store.SpaceAccepted) // the fold reports a store that fails
+	return found
+}
+
+// withoutListening calls ask while the node is in no group, so that its own question goes to another node.
+func (n *node) withoutListening(ask func()) {
+	setAsking := func(is bool) {
+		n.mu.Lock()
+		n.isAsking = is
+		n.mu.Unlock()
+		n.listen(false)
+	}
+	setAsking(true)
+	defer setAsking(false)
+	ask()
+}

@@ -1,0 +1,326 @@
+package heal
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/typedfold/fold/internal/follow/follower"
+	"github.com/typedfold/fold/internal/follow/kept"
+	"github.com/typedfold/fold/internal/kv/eviction"
+	share "github.com/typedfold/fold/internal/store/progress"
+	"github.com/typedfold/fold/internal/sys/task"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// This file chooses among the peers' offers, and takes their pages.
+
+const (
+	// fruitlessRounds is how often in a row an attempt asks for offers while a peer may exist, and no page comes.
+	fruitlessRounds = 3
+	// A page begins with firstPage bytes. It doubles while it takes less than quickPage, and is halved after slowPage,
+	// so that it does not hold up the watch on a slow link.
+	firstPage           = 32 << 10
+	quickPage, slowPage = 200 * time.Millisecond, time.Second
+)
+
+var errSilence = errors.New("a node may have them, but does not answer")
+
+// search is what a node remembers of its questions to the peers.
+type search struct {
+	// failure is why the last attempt has left rows that a peer may have, or nil. isAlone is true if there was none.
+	failure error
+	isAlone bool
+	// offeredAt is when a peer last offered something of use, and deniedAt when the user was last not allowed to ask.
+	offeredAt, deniedAt time.Time
+	// unfinished is a pass that another peer may continue, or nil.
+	unfinished *paging
+	// leftMarks has the number of unconfirmed rows after the pass with each kind of peer, for the loss up to asOf.
+	leftMarks map[string]uint64
+	asOf      uint64
+}
+
+func (s *search) dropPass() {
+	if s.unfinished != nil {
+		s.unfinished.pass.Close()
+		s.unfinished = nil
+	}
+}
+
+// source is a peer with its offer.
+type source struct {
+	*kept.Offer
+	// old is set for the peers of an earlier release, which make no offer.
+	old *oldPeers
+}
+
+func (x *filler) peers() Peers {
+	return Peers{Conn: x.JS.Conn(), Bucket: x.Bucket, Log: x.f.LogCreated()}
+}
+
+func (x *filler) covered(o *kept.Offer) []string { return o.Covers(x.scope, x.f.KeptTables()) }
+
+// sharedTables counts the node's tables that the peer keeps too.
+func (x *filler) sharedTables(o *kept.Offer) (count int) {
+	for _, t := range x.f.KeptTables() {
+		if slices.Contains(o.Kept, kept.Shape(t.Pattern)) {
+			count++
+		}
+	}
+	return count
+}
+
+// wants reports whether any peer could help.
+func (x *filler) wants(a *follower.Attempt) bool {
+	s := x.f.Status()
+	return a.UpTo(x.scope) != 0 || s.Unconfirmed > 0 || s.UnmarkedTo != 0 || a.PurgeSeen != 0
+}
+
+// askPeers takes rows until no peer has more to offer. It fails only if the attempt can't go on.
+func (x *filler) askPeers(ctx context.Context, a *follower.Attempt, log kv.LogInfo) error {
+	s := &x.search
+	if time.Since(s.deniedAt) < task.DeniedRetry {
+		return nil
+	}
+	x.expectDenials()
+	s.failure, s.isAlone = nil, true
+	if s.asOf != a.AsOf {
+		s.asOf, s.leftMarks = a.AsOf, map[string]uint64{}
+	}
+
+	for fruitless := 0; fruitless < fruitlessRounds && x.wants(a); fruitless++ {
+		sources, err := x.findSources(ctx, a, log, fruitless == 0)
+		s.isAlone = s.isAlone && len(sources) == 0 && err == nil
+		for _, peer := range sources {
+			if !x.isOfUse(a, peer) {
+				continue
+			}
+			s.offeredAt = time.Now()
+			pages, failed := x.takeFrom(ctx, a, peer, log)
+			if pages > 0 {
+				fruitless = 0
+			}
+			err = cmp.Or(failed, err)
+			if failed != nil || !a.IsCurrent() { // a worse peer must not go first
+				break
+			}
+		}
+
+		s.failure = err
+		switch {
+		case ctx.Err() != nil, errors.Is(err, follower.ErrInterrupted), errors.Is(err, follower.ErrStopped):
+			return cmp.Or(ctx.Err(), err)
+		case !x.JS.Conn().IsConnected():
+			return follower.ErrInterrupted
+		case isOutOfReach(err):
+			s.deniedAt = time.Now()
+			return nil
+		case err == nil:
+			return nil
+		}
+	}
+	if !x.wants(a) {
+		s.failure = nil
+	}
+	return nil
+}
+
+// findSources returns the peers, the best first. It may return some with the error for another.
+func (x *filler) findSources(
+	ctx context.Context, a *follower.Attempt, log kv.LogInfo, isFirst bool,
+) (sources []source, err error) {
+	// A node that has never seen an eviction takes a log that no longer evicts for complete.
+	mayBeMisled := func(o *kept.Offer) bool { return !o.SawEviction && !eviction.Of(log.Retention).Bounded() }
+	isBest := func(o *kept.Offer) bool {
+		isComplete := o.Doubt() == 0 && !mayBeMisled(o) && o.Peer != x.supplier.name
+		return isComplete && slices.Equal(x.covered(o), x.scope) && x.sharedTables(o) == len(x.f.KeptTables())
+	}
+
+	ask := func() {
+		var offers []*kept.Offer
+		var end ending
+		offers, end, err = x.peers().offers(ctx, offerQuestion{Prefixes: x.scope, AsOf: a.AsOf}, isBest)
+		if end == silence && err == nil {
+			err = errSilence
+		}
+		for _, o := range offers {
+			switch {
+			case o.Peer == x.supplier.name:
+			case o.Error != "":
+				x.search.offeredAt, err = time.Now(), errors.New(o.Error)
+			case !mayBeMisled(o):
+				sources = append(sources, source{Offer: o})
+			}
+		}
+
+		mayBeOld := (err == nil || isFirst) && !isOutOfReach(err) && !slices.ContainsFunc(offers, isBest)
+		if mayBeOld {
+			old, failed := x.findOldPeers(ctx, a, len(offers) == 0)
+			sources, err = append(sources, old...), cmp.Or(err, failed)
+		}
+	}
+	if x.f.Status().Filling {
+		x.withoutListening(ask)
+	} else {
+		ask()
+	}
+
+	slices.SortStableFunc(sources, func(a, b source) int {
+		return cmp.Or(
+			cmp.Compare(a.Doubt(), b.Doubt()), cmp.Compare(a.Missed.Before, b.Missed.Before),
+			cmp.Compare(x.sharedTables(b.Offer), x.sharedTables(a.Offer)),
+		)
+	})
+	return sources, err
+}
+
+// kindOf returns a key of search.leftMarks.
+func (x *filler) kindOf(peer source) string {
+	return fmt.Sprint(peer.Doubt(), peer.Confirmation.Revision, x.covered(peer.Offer))
+}
+
+// isOfUse reports whether the store would have less doubt after a pass with a peer.
+func (x *filler) isOfUse(a *follower.Attempt, peer source) bool {
+	prefixes := x.covered(peer.Offer)
+	if len(prefixes) == 0 || !x.wants(a) {
+		return false
+	}
+	if !a.Missed.Equal(a.Filled(x.scope, prefixes, peer.Missed, a.AsOf)) {
+		return true
+	}
+
+	s := x.f.Status()
+	mayConfirm := (s.Unconfirmed > 0 || s.UnmarkedTo != 0) && !peer.Unconfirmed
+	left, wasTried := x.search.leftMarks[x.kindOf(peer)]
+	return peer.old == nil && (mayConfirm || a.EndsPurgeSeen(peer.Offer)) && (!wasTried || s.Unconfirmed > left)
+}
+
+// takeFrom runs a pass with a peer, or continues the unfinished one. It returns how many pages it has applied.
+func (x *filler) takeFrom(ctx context.Context, a *follower.Attempt, peer source, log kv.LogInfo) (pages int, _ error) {
+	s, prefixes := &x.search, x.covered(peer.Offer)
+	p := s.unfinished
+	isOfSameRelease := p != nil && (p.peer.old == nil) == (peer.old == nil)
+	if !isOfSameRelease || !p.pass.MayContinue(a, peer.Offer, prefixes) {
+		s.dropPass()
+		pass, err := a.BeginPass(peer.Offer, prefixes, peer.old != nil)
+		if err != nil {
+			return 0, err
+		}
+		p = x.newPaging(pass, prefixes, log)
+		s.unfinished = p
+	}
+
+	p.peer, pages = peer, p.pages
+	err := p.run(ctx)
+	if err == nil {
+		err = p.pass.Finish(ctx)
+	}
+	if err != nil {
+		return p.pages - pages, err
+	}
+
+	s.dropPass()
+	x.passes.Add(1)
+	s.leftMarks[x.kindOf(peer)] = x.f.Status().Unconfirmed
+	x.Logger.Info("fold: got the evicted rows from a peer", "bucket", x.Bucket, "written_rows", p.pass.Written,
+		"deleted_rows", p.pass.Deleted, "took", time.Since(p.began).Round(time.Millisecond))
+	return p.pages - pages, a.Refresh(ctx)
+}
+
+// paging is how far a pass has come.
+type paging struct {
+	*filler
+	pass *follower.Pass
+	peer source
+	// next asks for the next page under the first of the prefixes that are left.
+	next     kept.PageQuestion
+	prefixes []string
+	// bytes is the size of the next page.
+	bytes, pages  int
+	began, logged time.Time
+}
+
+func (x *filler) newPaging(pass *follower.Pass, prefixes []string, log kv.LogInfo) *paging {
+	p := &paging{filler: x, pass: pass, prefixes: prefixes, began: time.Now(), logged: time.Now()}
+	p.next.UpTo, p.next.Values, p.next.ValuesAfter = pass.UpTo(prefixes), kept.SurelyEvicted(log), pass.AsOf
+	if len(pass.Revisions) > 0 {
+		p.next.ValuesAfter = pass.Revisions[0].After
+	}
+	if pass.ListsAll {
+		p.next.UpTo = math.MaxUint64
+	}
+	return p
+}
+
+// run takes the remaining pages.
+func (p *paging) run(ctx context.Context) error {
+	for len(p.prefixes) > 0 {
+		p.next.Prefix = p.prefixes[0]
+		page, bare, err := p.take(ctx, &p.next)
+		if err == nil {
+			err = p.takeKeys(ctx, bare)
+		}
+		if err != nil {
+			return err
+		}
+
+		p.pages++
+		if p.next.After = page.Last; page.Last == "" {
+			p.prefixes = p.prefixes[1:]
+		}
+		if time.Since(p.logged) >= share.LogEvery {
+			p.logged = time.Now()
+			p.Logger.Info("fold: getting the evicted rows from a peer", "bucket", p.Bucket, "written_rows", p.pass.Written)
+		}
+	}
+	return nil
+}
+
+// takeKeys takes the rows with some keys.
+func (p *paging) takeKeys(ctx context.Context, keys []string) error {
+	for len(keys) > 0 {
+		q := &kept.PageQuestion{Question: kept.Question{Old: kept.Old{UpTo: math.MaxUint64}, Keys: kept.FirstKeys(keys)}}
+		page, _, err := p.take(ctx, q)
+		if err != nil {
+			return err
+		}
+
+		answered := len(q.Keys)
+		if page.Last != "" {
+			answered = slices.Index(q.Keys, page.Last) + 1
+		}
+		if answered == 0 {
+			return fmt.Errorf("a peer's page ends with key %q, which it was not asked for", page.Last)
+		}
+		keys = keys[answered:]
+	}
+	return nil
+}
+
+// take asks for one page and applies it. bare is as for Pass.Settle.
+func (p *paging) take(ctx context.Context, q *kept.PageQuestion) (page *kept.Page, bare []string, err error) {
+	for err = follower.ErrAskAgain; errors.Is(err, follower.ErrAskAgain); {
+		p.bytes = min(max(p.bytes, firstPage), kept.LargestPage)
+		q.AsOf, q.Bytes = p.pass.PageAsOf(), p.bytes
+		began := time.Now()
+		if p.peer.old != nil {
+			page, err = p.peer.old.page(ctx, q)
+		} else {
+			page, err = p.peers().page(ctx, p.peer.Peer, q)
+		}
+
+		if took := time.Since(began); took < quickPage {
+			p.bytes *= 2
+		} else if took > slowPage {
+			p.bytes /= 2
+		}
+		if err == nil {
+			bare, err = p.pass.Settle(ctx, q, page)
+		}
+	}
+	return page, bare, err
+}

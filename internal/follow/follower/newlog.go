@@ -145,8 +145,9 @@ func (f *Follower) ExplainLostBucket(err error) error {
 	const what = "NATS has lost the bucket, or is not the NATS that this node has followed; " +
 		"the node does not create it again, since its rows may be the last copy; "
 	if f.inMemory() {
-		return &lostBucketError{err, what + "create it with fold bucket create, and write all rows at once, since " +
-			"they replace the node's; or, if the program passes CreateBucket, restart it to start afresh"}
+		return &lostBucketError{err, what + "create it with fold bucket create, and write the rows again, as with " +
+			"fold apply: the node switches once the bucket has most of them, and drops the others; " +
+			"or, if the program passes CreateBucket, restart it to start afresh"}
 	}
 	dir := shell.Path(f.cfg.Store.Info().Path)
 	return &lostBucketError{err, what + "to keep them, restore the bucket or create it with its earlier settings, " +

@@ -1,9 +1,13 @@
 package follower
 
 import (
+	"fmt"
+	"hash/maphash"
+	"sync/atomic"
 	"time"
 
 	"github.com/typedfold/fold/internal/store/layout"
+	"github.com/typedfold/fold/internal/sys/failure"
 	"github.com/typedfold/fold/internal/sys/pace"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -12,23 +16,68 @@ import (
 )
 
 // A fold in memory needs no permit to adopt a changed log, since a restart would load that log too. But its rows may be
-// the last copy. So it keeps them until the log has a lasting row of its own tables, within its scope.
+// the last copy. So it keeps them until the log is refilled with the keys of its lasting rows.
 
-// refillSearch is the state of the search for such a row. It lets a waiting fleet list the log only after a write, and
+const (
+	// A refill that has refillPercent of the keys is over once it has brought no further one for refillQuiet. The rows'
+	// source may lack some of them, and nothing marks the end of a refill.
+	refillPercent, refillQuiet = 70, 10 * time.Second
+	// leastSearchPause is shorter than any leastBucketPause with its jitter, so that a small fleet skips no search.
+	leastSearchPause = 3 * time.Second
+)
+
+// refillCount says for how many of the fold's lasting rows a log has a message.
+type refillCount struct{ found, rows uint64 }
+
+func (c refillCount) hasMost() bool { return c.found*100 >= c.rows*refillPercent }
+
+// refillProgress follows the counts of one refill.
+type refillProgress struct {
+	refillCount           // the latest
+	most        uint64    // the highest number found
+	grewAt      time.Time // when that was first seen
+	isOver      bool
+}
+
+// after returns the progress after a count that holds at the time now. Other writes don't delay the end of a refill,
+// and neither do keys that come and go.
+func (p refillProgress) after(c refillCount, now time.Time) refillProgress {
+	p.refillCount = c
+	if c.found > p.most {
+		p.most, p.grewAt = c.found, now
+	}
+	hasPaused := now.Sub(p.grewAt) >= refillQuiet
+	p.isOver = c.found >= c.rows || (c.hasMost() && hasPaused)
+	return p
+}
+
+// refillSearch is the state of the search for those keys. It lets a waiting fleet list the log only after a write, and
 // at a rate that does not grow with the fleet.
 type refillSearch struct {
-	searched logEnd    // of the log at the last complete search
-	found    bool      // the result of that search
+	searched logEnd // of the log at the last complete search
+	progress refillProgress
 	next     time.Time // no listing begins earlier
 	nodes    int       // see waitingNodes
 	copied   logEnd    // of the mirror when it was last seen without a lag
 	copiedAt time.Time
+	// shown is the count for the hint, or nil. Any goroutine may read it.
+	shown atomic.Pointer[refillCount]
+}
+
+// forget discards the counts, which hold only for one log and the rows that the fold has now.
+func (s *refillSearch) forget() {
+	s.searched, s.progress = logEnd{}, refillProgress{}
+	s.shown.Store(nil)
 }
 
 // logEnd changes with every write to a bucket.
 type logEnd struct {
 	created, written int64
 	last             uint64
+}
+
+func logEndOf(info kv.LogInfo) logEnd {
+	return logEnd{info.Created.UnixNano(), info.LastTime.UnixNano(), info.Last}
 }
 
 // waitingNodes returns the size of the fleet. A node that waits has no consumer, so later readings are too low.
@@ -46,35 +95,63 @@ func (f *Follower) adoptsInMemory() bool {
 		return false
 	}
 	info, ok := f.currentLog()
-	return ok && f.isRefilled(info)
+	if !ok || !f.isRefilled(info) {
+		return false
+	}
+	f.refill.forget()
+	return true
 }
 
-// isRefilled reports whether the log is known to have a lasting row. If the fold has none to lose, any message will do.
-// A mirror must also have caught up, or the fold would take a part of the rows for all of them.
+// isRefilled reports whether the log's refill is known to be over. If the fold has no lasting row to lose, any message
+// will do. A mirror must also have caught up, or the fold would take a part of the rows for all of them.
 func (f *Follower) isRefilled(info kv.LogInfo) bool {
-	s, end := &f.refill, logEnd{info.Created.UnixNano(), info.LastTime.UnixNano(), info.Last}
-	log := f.logHas.Reader
+	s, end := &f.refill, logEndOf(info)
+	if isLostAgain := end.created != s.searched.created || end.last < s.searched.last; isLostAgain {
+		s.forget()
+	}
 
+	count := s.progress.refillCount
 	switch {
 	case info.Messages <= info.Reserved, info.Mirror && !s.hasCopied(info, end):
 		return false
-	case end == s.searched:
-		return s.found
+	case s.progress.isOver, f.logHas.Reader == nil:
+		return true
+	case end == s.searched: // the count still holds
 	case time.Now().Before(s.next):
 		return false
-	case log == nil || !f.mayHaveLastingRow():
-		return true
+	default:
+		var listed uint64
+		var err error
+		count, listed, err = f.countRefilled(info.Messages - info.Reserved)
+		s.next = time.Now().Add(pace.Jitter(max(leastSearchPause, pace.Listings(f.waitingNodes(), listed))))
+		if err != nil {
+			if f.ctx.Err() == nil {
+				f.cfg.Logger.Warn("fold: can't look for rows in the new bucket; retrying", "err", err)
+			}
+			return false
+		}
 	}
-	found, listed, err := f.findLastingRow(log)
-	if err == nil {
-		s.searched, s.found = end, found
-	} else if f.ctx.Err() == nil {
-		f.cfg.Logger.Warn("fold: can't look for rows in the new bucket; retrying", "err", err)
+
+	s.searched, s.progress = end, s.progress.after(count, time.Now())
+	s.shown.Store(&count)
+	return s.progress.isOver
+}
+
+// awaitedRefillError is a refusal whose hint has the latest count.
+type awaitedRefillError struct {
+	error
+	count *atomic.Pointer[refillCount]
+}
+
+func (e *awaitedRefillError) Unwrap() error { return e.error }
+
+// Hint returns advice for the operator.
+func (e *awaitedRefillError) Hint() string {
+	hint := failure.Hint(e.error)
+	if c := e.count.Load(); c != nil && c.found < c.rows {
+		return fmt.Sprintf("the bucket lacks at least %d of this node's %d rows; %s", c.rows-c.found, c.rows, hint)
 	}
-	if !found {
-		s.next = time.Now().Add(pace.Jitter(pace.Listings(f.waitingNodes(), listed)))
-	}
-	return found
+	return hint
 }
 
 // copiedFor is how long a mirror counts as caught up after a reading without a lag. The repair that follows takes
@@ -89,8 +166,18 @@ func (s *refillSearch) hasCopied(info kv.LogInfo, end logEnd) bool {
 		return true
 	}
 
+	return s.hadCopied(info, end)
+}
+
+// hadCopied reports whether an earlier reading has shown that the mirror has caught up.
+func (s *refillSearch) hadCopied(info kv.LogInfo, end logEnd) bool {
 	isSameMirror := s.copied.created == end.created && s.copied.last <= end.last
 	return isSameMirror && nearlyCopied(info) && time.Since(s.copiedAt) < copiedFor
+}
+
+// awaitsNoLag reports whether only a reading without a lag is missing to show that a mirror has caught up.
+func (s *refillSearch) awaitsNoLag(info kv.LogInfo) bool {
+	return nearlyCopied(info) && !s.hadCopied(info, logEndOf(info))
 }
 
 // smallLag is the lag in messages up to which a mirror may have caught up at any moment.
@@ -101,29 +188,39 @@ func nearlyCopied(info kv.LogInfo) bool {
 	return info.Mirror && info.Connected && info.Lag > 0 && info.Lag <= smallLag
 }
 
-// findLastingRow lists the fold's scope up to the first lasting row, and counts the keys before that.
-func (f *Follower) findLastingRow(log kv.Reader) (found bool, listed uint64, _ error) {
-	for e, err := range log.Scan(f.ctx, f.cfg.Scope) {
-		if err != nil {
-			return false, listed, err
+// countRefilled counts the lasting rows for which the log has a message. That may be a delete, which is meant to remove
+// the row, or a rejected value, behind which the row stays. listed counts the keys that it has read from the log.
+//
+// A log with too few messages is not listed, and each of them counts as found.
+func (f *Follower) countRefilled(messages uint64) (c refillCount, listed uint64, _ error) {
+	if c = (refillCount{found: messages, rows: f.refill.progress.rows}); !c.hasMost() {
+		return c, 0, nil
+	}
+
+	seed, missing := maphash.MakeSeed(), map[uint64]struct{}{} // the keys themselves could take much of a pod's memory
+	err := store.EachRow(f.ctx, f.cfg.Store, kv.AllKeys(), func(key string, r store.Record) (bool, error) {
+		lasting, err := f.holdsLastingRow(key, r)
+		if lasting {
+			missing[maphash.String(seed, key)] = struct{}{}
 		}
-		accepted := f.cfg.Accepts == nil || f.cfg.Accepts(&e.Update)
-		if accepted && f.isLastingRow(&e.Update) {
-			return true, listed, nil
+		return true, err
+	})
+	if c.rows = uint64(len(missing)); err != nil || c.rows == 0 || !c.hasMost() {
+		return c, 0, err
+	}
+
+	for last, err := range f.logHas.Reader.LastVersions(f.ctx, f.cfg.Scope) {
+		if err != nil {
+			return c, listed, err
 		}
 		listed++
+		delete(missing, maphash.String(seed, last.Key))
+		if len(missing) == 0 {
+			break
+		}
 	}
-	return false, listed, nil
-}
-
-// mayHaveLastingRow reports whether the store has a lasting row, or can't be read.
-func (f *Follower) mayHaveLastingRow() (found bool) {
-	err := store.EachRow(f.ctx, f.cfg.Store, kv.AllKeys(), func(key string, r store.Record) (bool, error) {
-		var err error
-		found, err = f.holdsLastingRow(key, r)
-		return !found, err
-	})
-	return found || err != nil
+	c.found = c.rows - uint64(len(missing))
+	return c, listed, nil
 }
 
 // holdsLastingRow reports whether the store has a lasting row at a key, given its newest record. A rejected value is no

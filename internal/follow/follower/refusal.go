@@ -36,7 +36,7 @@ var (
 	errPermitted    = errors.New("an operator has permitted the node to replace its rows")
 	errRestoreAgain = errors.New("looking for an artifact again")
 	errBucketBack   = errors.New("the bucket that the store has followed is back")
-	errBucketFilled = errors.New("the new bucket has rows")
+	errBucketFilled = errors.New("the new bucket is refilled")
 )
 
 // permit returns the store's permit, or the zero value. The repair's report names an unreadable one.
@@ -48,6 +48,9 @@ func (f *Follower) permit() repair.Permit {
 // awaitRemedy reports a refusal, and ends the repair once another attempt may succeed. tried is the permit that the
 // refused attempt had, and refusals the number of those before it.
 func (f *Follower) awaitRemedy(err error, report *repair.Report, tried repair.Permit, refusals int) {
+	if f.awaitsRefill() {
+		err = &awaitedRefillError{err, &f.refill.shown}
+	}
 	f.post(repairRefused{err: err, report: report, permit: tried})
 	var again, lookForBucket <-chan time.Time
 	bucketPause := func() <-chan time.Time {
@@ -74,6 +77,7 @@ func (f *Follower) awaitRemedy(err error, report *repair.Report, tried repair.Pe
 			switch {
 			case !ok:
 			case !errors.Is(err, kv.ErrLogRewound) && info.Created.UnixNano() == f.log.getIdentity().CreatedUnixNano:
+				f.refill.forget()
 				f.post(remedyFound{errBucketBack})
 				return
 			case f.awaitsRefill() && f.isRefilled(info):
@@ -81,7 +85,7 @@ func (f *Follower) awaitRemedy(err error, report *repair.Report, tried repair.Pe
 				return
 			}
 			lookForBucket = bucketPause()
-			if ok && f.awaitsRefill() && nearlyCopied(info) {
+			if ok && f.awaitsRefill() && f.refill.awaitsNoLag(info) {
 				lookForBucket = time.After(pace.Jitter(pace.Interval(leastMirrorPause, pace.Guard, f.waitingNodes())))
 			}
 		case <-f.ctx.Done():

@@ -50,9 +50,7 @@ func TestMoveToANewBucket(t *testing.T) {
 	s.joined(3)
 	alwaysRouted := routers{ordinary}.neverUnrouted("b")
 
-	testkit.Must(t, memory.Close())
 	ordinary.runbook(heading, 0)
-	memory = open("new-pod", "", fold.InMemory())
 	checkRows(memory)
 
 	s.await("the ordinary node stops", 0, func() bool { return ordinary.holds(`fold_state{state="stopped"} == 1`) })

@@ -188,9 +188,6 @@ func moveToANewBucket(t *testing.T) {
 	s.endRows()
 
 	move := s.step("deleted-keys.md", heading, 0)
-	if move.says("Stop it before the move") {
-		s.memory.stop()
-	}
 	if move.says("Stop the writers") {
 		s.pauseWriter()
 	}

@@ -46,7 +46,7 @@ func TestANodeInMemoryTouchesNoFile(t *testing.T) {
 	putSiteRange(t, db, 0, 1500)
 
 	testkit.Must(t, testkit.Value(jetstream.New(nodetest.Connect(t, s))).DeleteKeyValue(ctx, "test"))
-	putSiteRange(t, nodetest.Open(t, s, "", fold.InMemory(), nodetest.Create), 1500, 2900)
+	putSiteRange(t, nodetest.Open(t, s, "", fold.InMemory(), nodetest.Create), 100, 1500)
 	testkit.Eventually(t, "the repair's end", func() bool { return db.Status().Repair != nil && db.Ready() == nil })
 	awaitSites(t, db, 1400)
 
@@ -119,7 +119,7 @@ func TestTheStoreInMemoryStaysSmallThroughUpdates(t *testing.T) {
 	}
 }
 
-func TestANodeInMemoryFollowsANewBucketOnceThatHasRows(t *testing.T) {
+func TestANodeInMemoryFollowsANewBucketOnceThatIsRefilled(t *testing.T) {
 	t.Parallel()
 	s, ctx := natstest.New(t), testkit.Context(t)
 	db := nodetest.Open(t, s, "", fold.InMemory(), nodetest.Create)
@@ -129,12 +129,12 @@ func TestANodeInMemoryFollowsANewBucketOnceThatHasRows(t *testing.T) {
 	awaitHint(t, db, "create it with fold bucket create")
 
 	writer := nodetest.Open(t, s, "", fold.InMemory(), nodetest.Create)
-	awaitHint(t, db, "write all rows at once, as with fold apply, since")
+	awaitHint(t, db, "write them again, as with fold apply")
 	if n := testkit.Value(nodetest.ScanSites(t, db)); n != 5 {
 		t.Errorf("beside an empty bucket the node has %d sites, want its 5", n)
 	}
-	putSiteRange(t, writer, 10, 12)
-	awaitSites(t, db, 2)
+	putSiteRange(t, writer, 0, 7)
+	awaitSites(t, db, 7)
 	testkit.Eventually(t, "the node is ready", func() bool { return db.Ready() == nil })
 	putSiteRange(t, db, 12, 13)
 }

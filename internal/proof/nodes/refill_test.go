@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"iter"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -26,7 +27,7 @@ func onBucket(b kv.Bucket) fold.Option {
 	}
 }
 
-func TestANodeInMemoryKeepsItsRowsUntilANewBucketHasOneOfThem(t *testing.T) {
+func TestANodeInMemoryKeepsItsRowsUntilANewBucketHasThem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log, ctx := kvtest.NewLog(kvtest.Options{Bucket: "tunnels"}), t.Context()
 		open := func(opts ...fold.Option) *fold.DB[ownedv1fold.TunnelsTables] {
@@ -62,7 +63,94 @@ func TestANodeInMemoryKeepsItsRowsUntilANewBucketHasOneOfThem(t *testing.T) {
 			t.Errorf("the node with rows waits: %v, and the other has %v; want true and no error", awaitsRow, err)
 		}
 		log.Set("note.a5", "{}")
-		expect("a lasting row", false)
+		expect("another lasting row", true)
+		log.Set("note.a1", "not JSON")
+		expect("a rejected value for its row", true)
+		if _, follows, err := db.Tables.Note.Get(ctx, ownedv1fold.NoteKey{ID: "a5"}); !follows || err != nil {
+			t.Errorf("the node follows a bucket that has its key: %v (%v), want true", follows, err)
+		}
+	})
+}
+
+// notesInMemory is a node in memory that has loaded the notes 0 to 9.
+type notesInMemory struct {
+	t   *testing.T
+	log *kvtest.Log
+	db  *fold.DB[ownedv1fold.TunnelsTables]
+}
+
+func withNotesInMemory(t *testing.T, test func(n notesInMemory)) {
+	synctest.Test(t, func(t *testing.T) {
+		n := notesInMemory{t: t, log: kvtest.NewLog(kvtest.Options{Bucket: "tunnels"})}
+		n.write(0, 10)
+		n.db = foldtest.Open(t, ownedv1fold.Tunnels, fold.InMemory(), onBucket(n.log))
+		time.Sleep(time.Second)
+		test(n)
+	})
+}
+
+func (n notesInMemory) write(from, to int) {
+	for i := from; i < to; i++ {
+		n.log.Set(fmt.Sprint("note.", i), "{}")
+	}
+}
+
+func (n notesInMemory) expect(after string, rows int, follows bool) {
+	n.t.Helper()
+	got := 0
+	for i := range 10 {
+		if testkit.Value(n.db.Tables.Note.Has(n.t.Context(), ownedv1fold.NoteKey{ID: fmt.Sprint(i)})) {
+			got++
+		}
+	}
+	if err := n.db.Ready(); got != rows || (err == nil) != follows {
+		n.t.Fatalf("after %s, the node has %d notes and reports %v; want %d, and that it follows: %v",
+			after, got, err, rows, follows)
+	}
+}
+
+func TestANodeInMemoryAwaitsTheEndOfARefill(t *testing.T) {
+	withNotesInMemory(t, func(n notesInMemory) {
+		n.log.Recreate()
+		n.write(0, 1)
+		time.Sleep(time.Hour)
+		n.expect("one write", 10, false)
+		n.write(100, 200)
+		n.write(1, 6)
+		time.Sleep(time.Hour)
+		n.expect("many other rows", 10, false)
+		if hint, want := n.db.Status().Hint, "lacks at least 4 of this node's 10 rows"; !strings.Contains(hint, want) {
+			n.t.Errorf("the hint is %q, want %q", hint, want)
+		}
+
+		for i := 6; i < 9; i++ {
+			n.write(i, i+1)
+			time.Sleep(4 * time.Second)
+			n.expect("a part of a slow refill", 10, false)
+		}
+		for i := range 30 {
+			n.write(200+i, 201+i)
+			time.Sleep(time.Second)
+		}
+		n.expect("a refill of a busy bucket", 9, true)
+
+		n.log.Recreate()
+		n.write(0, 1)
+		time.Sleep(time.Hour)
+		n.expect("a second loss", 9, false)
+	})
+}
+
+func TestANodeInMemoryTakesAWholeRefillWithoutAPause(t *testing.T) {
+	withNotesInMemory(t, func(n notesInMemory) {
+		n.log.Recreate()
+		time.Sleep(time.Minute)
+		n.write(0, 5)
+		for i := 5; i < 10; i++ {
+			n.log.Remove(fmt.Sprint("note.", i))
+		}
+		time.Sleep(7 * time.Second)
+		n.expect("a write or a delete of each row", 5, true)
 	})
 }
 
@@ -112,7 +200,7 @@ func TestANodeInMemoryWaitsOnlyIfItHasALastingRowToLose(t *testing.T) {
 	}
 }
 
-// crowdedLog is a bucket with a thousand nodes. It counts the calls of Scan.
+// crowdedLog is a bucket with a thousand nodes. It counts the calls of LastVersions.
 type crowdedLog struct {
 	*kvtest.Log
 	scans atomic.Int64
@@ -124,9 +212,9 @@ func (l *crowdedLog) Info(ctx context.Context) (kv.LogInfo, error) {
 	return info, err
 }
 
-func (l *crowdedLog) Scan(ctx context.Context, scope kv.Scope) iter.Seq2[kv.Entry, error] {
+func (l *crowdedLog) LastVersions(ctx context.Context, scope kv.Scope) iter.Seq2[kv.KeyVersion, error] {
 	l.scans.Add(1)
-	return l.Log.Scan(ctx, scope)
+	return l.Log.LastVersions(ctx, scope)
 }
 
 func TestALargeFleetRarelyListsTheBucketThatItWaitsFor(t *testing.T) {
@@ -135,6 +223,7 @@ func TestALargeFleetRarelyListsTheBucketThatItWaitsFor(t *testing.T) {
 		db := foldtest.Open(t, naturalv1fold.Test, fold.InMemory(), onBucket(log))
 		testkit.Value(db.Tables.Site.Put(t.Context(), nodetest.Site(0)))
 		time.Sleep(10 * time.Minute)
+		log.scans.Store(0)
 		log.Recreate()
 		log.Set("stray", "")
 		time.Sleep(10 * time.Minute)
@@ -174,6 +263,7 @@ func TestANodeInMemorySoonTakesABusyMirror(t *testing.T) {
 
 			log.Recreate()
 			time.Sleep(10 * time.Second)
+			log.Set("note.old", "{}")
 			log.Set("note.new", "{}")
 			time.Sleep(20 * time.Second)
 

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/plan"
 	"github.com/typedfold/fold/internal/kv/bucket"
 	"github.com/typedfold/fold/internal/store/capability"
 	"github.com/typedfold/fold/internal/sys/shell"
@@ -16,16 +17,22 @@ import (
 // row or have an older one, and a recovery would keep the result.
 //
 // A fold takes a moment to notice a loss. Until then, the bucket is asked only if there is a sign of one. For a create,
-// keptwrite.go finds that sign before the row can be stored.
+// keptwrite.go finds that sign before the row can be stored. lostorigin.go does the same for the origin of a mirror.
 
 // checkRead checks a read of a key that has found the version last. own is the result of ownRow from before the read.
 func (w *writer) checkRead(ctx context.Context, key string, own store.Record, last kv.Version) error {
-	return w.checkNotLost(ctx, func(f *Fold) bool {
-		if last.Seq() >= own.Version.Seq() {
-			return false
-		}
-		return !last.IsUnknown() || !w.mayHaveExpired(key, own) || isWatchDown(f)
+	err := w.checkNotLost(ctx, func(f *Fold) bool {
+		return w.looksLost(key, own, last.Seq()) || (last.Seq() < own.Version.Seq() && isWatchDown(f))
 	})
+	if err == nil && w.checksOrigin(ctx) && w.looksLost(key, own, last.Seq()) {
+		return w.fold().checkOrigin(ctx, own)
+	}
+	return err
+}
+
+// looksLost reports whether it is a sign of a loss that a key's last message has the revision last, or none for 0.
+func (w *writer) looksLost(key string, own store.Record, last uint64) bool {
+	return last < own.Version.Seq() && (last != 0 || !w.mayHaveExpired(key, own))
 }
 
 // mayHaveExpired reports whether a healthy bucket may have removed a row of the fold, without a message.
@@ -42,7 +49,7 @@ func (w *writer) mayHaveExpired(key string, own store.Record) bool {
 }
 
 // lastingRow returns the fold's row if a healthy bucket has a message for its key, and otherwise the zero value.
-// A mirror may have a row that its origin has purged, so none of its rows counts.
+// A mirror may have a row that its origin has purged, so none of its rows counts; see checkCreatesAtOrigin.
 func (w *writer) lastingRow(ctx context.Context, key string) store.Record {
 	own := w.ownRow(key)
 	isGuarded := !own.Version.IsUnknown() && w.refusesWhenLost(ctx) && !w.fold().follower.IsMirror()
@@ -60,13 +67,17 @@ func (w *writer) checkCreate(ctx context.Context, key string) error {
 	return w.checkNotLost(ctx, func(f *Fold) bool { return isWatchDown(f) && !w.ownRow(key).Version.IsUnknown() })
 }
 
-// checkPlanned checks the reads of a plan, which has found the bucket or its origin in the state log. cursor is the
-// fold's from before those reads.
-func (w *writer) checkPlanned(ctx context.Context, log kv.LogInfo, cursor uint64) error {
-	return w.checkNotLost(ctx, func(f *Fold) bool {
-		looksLost := log.Created.UnixNano() != f.follower.LogCreated() || log.Last < cursor
+// checkPlanned checks the reads of a plan, which are of the bucket or its origin. cursor is the fold's from before
+// those reads.
+func (w *writer) checkPlanned(ctx context.Context, p *plan.Plan, cursor uint64) error {
+	err := w.checkNotLost(ctx, func(f *Fold) bool {
+		looksLost := p.Log.Created.UnixNano() != f.follower.LogCreated() || p.Log.Last < cursor
 		return (looksLost && !f.follower.IsMirror()) || isWatchDown(f)
 	})
+	if err != nil {
+		return err
+	}
+	return w.checkPlannedAtOrigin(ctx, p, cursor)
 }
 
 func isWatchDown(f *Fold) bool { return f.follower.Status().WatchErr != nil }
@@ -98,6 +109,9 @@ func (w *writer) checkNotLost(ctx context.Context, isSuspect func(*Fold) bool) e
 	s, logs := f.follower.Status(), f.logs()
 	if s.Err != nil && logs.Bucket != logs.Updates {
 		return f.lostBucketError(logs.Rewound)
+	}
+	if err := w.checkNotParted(ctx); err != nil {
+		return err
 	}
 	if s.Cursor.IsNone() || !isSuspect(f) {
 		return nil

@@ -69,3 +69,19 @@ func hasExpired(m kv.KeyVersion, maxAge time.Duration, now int64) bool {
 	age := time.Duration(now - m.UnixNano)
 	return m.TTL > 0 && age >= m.TTL || maxAge > 0 && age >= maxAge
 }
+
+// OriginLoss returns kv.ErrLogReplaced or kv.ErrLogRewound if the state of an origin shows that it has lost a message
+// which its mirror had copied before that state was read. It returns nil for a mirror that stands in for its origin.
+// A time of 0 is unknown.
+func OriginLoss(origin kv.LogInfo, copied kv.Sample) error {
+	isOlderThanOrigin := copied.UnixNano != 0 && time.Unix(0, copied.UnixNano).Add(clockSlack).Before(origin.Began)
+	switch {
+	case origin.Mirror:
+		return nil
+	case isOlderThanOrigin:
+		return kv.ErrLogReplaced
+	case origin.Last < copied.Revision:
+		return kv.ErrLogRewound
+	}
+	return nil
+}

@@ -319,3 +319,27 @@ func TestAComparisonOfTheNewestMessagesLeavesTheOthersToAWait(t *testing.T) {
 		}
 	})
 }
+
+func TestOriginLoss(t *testing.T) {
+	written := time.Unix(1000, 0)
+	copied := kv.Sample{Revision: 10, UnixNano: written.UnixNano()}
+	for name, c := range map[string]struct {
+		origin kv.LogInfo
+		want   error
+	}{
+		"the same state":          {kv.LogInfo{Began: written.Add(-time.Hour), Last: 10}, nil},
+		"ahead":                   {kv.LogInfo{Last: 20}, nil},
+		"another server's clock":  {kv.LogInfo{Began: written.Add(time.Millisecond), Last: 10}, nil},
+		"a mirror that stands in": {kv.LogInfo{Mirror: true, Last: 5}, nil},
+		"restored":                {kv.LogInfo{Last: 9}, kv.ErrLogRewound},
+		"re-created":              {kv.LogInfo{Began: written.Add(time.Hour)}, kv.ErrLogReplaced},
+		"re-created and longer":   {kv.LogInfo{Began: written.Add(time.Hour), Last: 20}, kv.ErrLogReplaced},
+	} {
+		if got := OriginLoss(c.origin, copied); got != c.want {
+			t.Errorf("%s: got %v, want %v", name, got, c.want)
+		}
+	}
+	if got := OriginLoss(kv.LogInfo{Began: written, Last: 10}, kv.Sample{Revision: 10}); got != nil {
+		t.Errorf("without a time: got %v, want nil", got)
+	}
+}

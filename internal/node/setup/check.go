@@ -54,6 +54,7 @@ func (b *Bucket) Check(ctx context.Context, want Wanted) (*Report, error) {
 		r.add(b.dataFindings(ctx, info)...)
 		r.add(b.valueSizeFindings(info)...)
 		absent = b.checkSides(ctx, r, b.checkMirror(ctx, r, info, want), want)
+		b.checkHandOvers(ctx, r, info, want)
 	}
 	if r.Account, err = b.room(ctx, settings, r.Streams); err != nil {
 		r.add(b.unchecked("account", "room", err))

@@ -41,9 +41,8 @@ type Grant struct {
 type Auth struct {
 	grants atomic.Pointer[[]grant]
 
-	path   string     // of the file that Reload reads; "" for none
-	mu     sync.Mutex // held by Reload
-	loaded [sha256.Size]byte
+	mu   sync.Mutex // held by Reload
+	file authFile
 }
 
 type grant struct {
@@ -58,31 +57,36 @@ func NewAuth(grants ...Grant) (*Auth, error) {
 	if len(grants) == 0 {
 		return nil, errors.New("auth: no grants, so every request would be denied")
 	}
-	checked, err := checkGrants(grants)
-	if err != nil {
+	if err := checkGrants(grants); err != nil {
 		return nil, err
 	}
 	a := &Auth{}
-	a.grants.Store(&checked)
+	a.replace(grantsOf(grants))
 	return a, nil
 }
 
-func checkGrants(grants []Grant) (checked []grant, err error) {
+func checkGrants(grants []Grant) error {
 	seen := map[string]int{}
 	for i, g := range grants {
 		if g.Name == "" || g.Token == "" {
-			return nil, fmt.Errorf("auth: grant %d has no name or no token", i+1)
+			return fmt.Errorf("auth: grant %d has no name or no token", i+1)
 		}
 		if err := g.validate(); err != nil {
-			return nil, fmt.Errorf("auth: grant %q has %w", g.Name, err)
+			return fmt.Errorf("auth: grant %q has %w", g.Name, err)
 		}
 		if j, ok := seen[g.Token]; ok {
-			return nil, fmt.Errorf("auth: grants %d (%q) and %d (%q) have the same token; give each its own, or merge them", j+1, grants[j].Name, i+1, g.Name)
+			return fmt.Errorf("auth: grants %d (%q) and %d (%q) have the same token; give each its own, or merge them", j+1, grants[j].Name, i+1, g.Name)
 		}
 		seen[g.Token] = i
-		checked = append(checked, grant{g, sha256.Sum256([]byte(g.Token)), make(chan struct{})})
 	}
-	return checked, nil
+	return nil
+}
+
+func grantsOf(listed []Grant) (grants []grant) {
+	for _, g := range listed {
+		grants = append(grants, grant{g, sha256.Sum256([]byte(g.Token)), make(chan struct{})})
+	}
+	return grants
 }
 
 func (g Grant) validate() error {
@@ -115,7 +119,7 @@ func LoadAuth(path string) (*Auth, error) {
 	}
 	a, err := NewAuth(grants...)
 	if err == nil && isRegular(path) {
-		a.path, a.loaded = path, sha256.Sum256(b)
+		a.file = authFile{path: path, valid: grants, digest: sha256.Sum256(b), applied: true}
 	}
 	return a, err
 }

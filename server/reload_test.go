@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"connectrpc.com/connect"
 
@@ -32,20 +34,71 @@ func reloadable(t *testing.T, text string) (*server.Auth, func(string) (bool, er
 	}
 }
 
-func TestReloadKeepsTheGrantsOfAnUnusableFile(t *testing.T) {
-	first := grantsFile("s3cret", `{}`)
-	auth, reload := reloadable(t, first)
-	for _, text := range []string{"", "{}", first[:40], grantsFile("n3w ", `{}`), grantsFile("n3w", `{"a":["b"]}`)} {
-		changed, err := reload(text)
-		if changed || err == nil || strings.Contains(err.Error(), "s3c") || strings.Contains(err.Error(), "n3w") {
-			t.Errorf("%q: got %v, %v; want an error without the token", text, changed, err)
-		}
-		if !auth.Knows("Bearer s3cret") || auth.Knows("Bearer n3w") {
-			t.Errorf("%q has changed the grants", text)
-		}
+func TestReloadOfAFileWithAMistakeRevokesOnlyWhatWasRemoved(t *testing.T) {
+	const (
+		stays = `{"name": "operator", "token": "s3c//r&t #1", "namespaces": {"*": ["read"]}}`
+		goes  = `{"name": "ingest", "token": "s3c", "namespaces": {"demo": ["read"]}}`
+	)
+	file := func(lines ...string) string { return "{\"grants\": [\n  " + strings.Join(lines, "\n  ") + "\n]}\n" }
+	edited := func(old, with string) string { return file(strings.Replace(stays, old, with, 1)) }
+	first := file(stays+",", goes)
+	for name, text := range map[string]string{
+		"a stray comma":           file(stays + ","),
+		"a comment with slashes":  file(stays+",", "// "+goes),
+		"a comment with a hash":   file(stays, "#"+goes),
+		"a comment of some lines": file(stays+", /*", goes, "*/"),
+		"a missing comma":         file(stays, strings.Replace(goes, "s3c", "n3w", 1)),
+		"a longer token":          file(stays+",", strings.Replace(goes, `s3c",`, `s3c n3w"`, 1)),
+		"a missing quote":         edited(`#1"`, `#1`),
+		"a missing brace":         edited(`{"name"`, `"name"`),
+		"an unknown field":        edited("namespaces", "namespace"),
+		"an unknown verb":         edited("read", "raed"),
+		"an escaped token":        edited(`//r&t #1",`, `\/\/r\u0026t #1"`),
+		"a repeated token":        file(stays+",", stays),
+		"Latin-1":                 edited("operator", "op\xe9rateur"),
+		"UTF-16 without a mark":   strings.Join(strings.Split(file(stays), ""), "\x00") + "\x00",
+	} {
+		t.Run(name, func(t *testing.T) {
+			auth, reload := reloadable(t, first)
+			for _, wantChange := range []bool{true, false} {
+				changed, err := reload(text)
+				if changed != wantChange || err == nil || !strings.HasSuffix(err.Error(), `grants to ["ingest"]`) {
+					t.Fatalf("got %v, %v; want %v, and an error that names the revoked grant", changed, err, wantChange)
+				}
+				if strings.Contains(err.Error(), "s3c") || strings.Contains(err.Error(), "n3w") {
+					t.Errorf("the error has a token: %v", err)
+				}
+			}
+			for token, want := range map[string]bool{"s3c//r&t #1": true, "s3c": false, "n3w": false} {
+				if auth.Knows("Bearer "+token) != want {
+					t.Errorf("%q works: got %v, want %v", token, !want, want)
+				}
+			}
+			if changed, err := reload(first); !changed || err != nil || !auth.Knows("Bearer s3c") {
+				t.Errorf("the first file again: got %v, %v; want the token back", changed, err)
+			}
+		})
 	}
-	if changed, err := reload(first); changed || err != nil {
-		t.Errorf("the first file again: got %v, %v; want no change", changed, err)
+}
+
+func TestReloadWaitsForAFileThatIsBeingWritten(t *testing.T) {
+	first := grantsFile("s3cret", `{}`)
+	for text, hasToken := range map[string]bool{"": false, first[:40]: false, first[:len(first)-1]: true} {
+		synctest.Test(t, func(t *testing.T) {
+			auth, reload := reloadable(t, first)
+			for range 10 {
+				if changed, err := reload(text); changed || err == nil || !auth.Knows("Bearer s3cret") {
+					t.Fatalf("%q: got %v, %v; want an error and no change", text, changed, err)
+				}
+				time.Sleep(time.Second)
+			}
+			if _, err := reload(text); err == nil || auth.Knows("Bearer s3cret") != hasToken {
+				t.Errorf("%q after 10 s: got %v; want an error, and a working token: %v", text, err, hasToken)
+			}
+			if _, err := reload(first); err != nil || !auth.Knows("Bearer s3cret") {
+				t.Errorf("the first file again: got %v; want the token back", err)
+			}
+		})
 	}
 }
 
@@ -57,6 +110,9 @@ func TestReloadEndsTheCallsOfARevokedGrant(t *testing.T) {
 		"removed":    {grantsFile("other", `{"*":["read","append"]}`), http.StatusUnauthorized},
 		"none left":  {`{"grants":[]}`, http.StatusUnauthorized},
 		"restricted": {grantsFile("s3cret", `{"other":["read","append"]}`), http.StatusForbidden},
+
+		"removed with a mistake":    {`{"grants":[,]}`, http.StatusUnauthorized},
+		"restricted with a mistake": {grantsFile("s3cret", `{"demo":["append",]}`), http.StatusForbidden},
 	} {
 		t.Run(name, func(t *testing.T) {
 			const bearer = "Bearer s3cret"
@@ -102,8 +158,9 @@ func TestReloadEndsTheCallsOfARevokedGrant(t *testing.T) {
 			appendOne()
 			readOne()
 
-			_, err = reload(c.file)
-			testkit.Must(t, err)
+			if changed, err := reload(c.file); !changed || (err != nil) != strings.HasSuffix(name, "mistake") {
+				t.Fatalf("got %v, %v; want a change", changed, err)
+			}
 			_, sessionErr := session.Receive()
 			for read.Receive() {
 			}

@@ -30,7 +30,7 @@ func followAuth(auth *server.Auth, log *slog.Logger) (stop func()) {
 				}
 			case err.Error() != failure:
 				failure = err.Error()
-				log.Warn("nova: the changed --auth file is unusable; serving with the previous grants", "err", err)
+				log.Warn("nova: the changed --auth file is unusable; correct it before the next restart", "err", err)
 			}
 		}
 	}()

@@ -70,6 +70,18 @@ func TestDeployments(t *testing.T) {
 	}
 }
 
+// systemd copies a credential when the service starts, so nova would not see a change to it.
+func TestUnitsNameTheOriginalsOfReloadedFiles(t *testing.T) {
+	for _, s := range deploytest.Read(t, "../../deploy", "systemd/nova*") {
+		for _, arg := range s.Args {
+			isReloaded := strings.HasPrefix(arg, "--auth=") || strings.HasPrefix(arg, "--tls-")
+			if isReloaded && strings.Contains(arg, "CREDENTIALS_DIRECTORY") {
+				t.Errorf("%s has %s", s.File, arg)
+			}
+		}
+	}
+}
+
 func TestDeploymentsOnAClusterWaitForNATS(t *testing.T) {
 	find := func(file, pattern string) []string {
 		text := testkit.Value(os.ReadFile("../../deploy/" + file))

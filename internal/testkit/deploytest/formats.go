@@ -19,6 +19,8 @@ func (s *Service) unit(t *testing.T, text string) {
 			s.Args = strings.Fields(args)
 		case "StateDirectory":
 			s.provided = append(s.provided, "/var/lib/"+value)
+		case "ReadOnlyPaths":
+			s.provided = append(s.provided, value)
 		case "LoadCredential":
 			name, _, _ := strings.Cut(value, ":")
 			s.provided = append(s.provided, "${CREDENTIALS_DIRECTORY}/"+name)

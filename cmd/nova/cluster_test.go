@@ -87,7 +87,7 @@ func TestVerbsThroughEveryNode(t *testing.T) {
 				}
 				holds(t, w.ok(t, "", "ls", "demo"), addr)
 			}
-			holds(t, a.ok(t, "", "fence", addr), "no fencing token from 6 on")
+			holds(t, a.ok(t, "", "fence", addr, "--clear"), "no fencing token from 6 on")
 			b.ok(t, "", "rm", addr)
 			a.fails(t, cli.ExitFailed, "", "describe", addr)
 		}
@@ -130,7 +130,7 @@ func TestOnlyTheInstalledTokenIsAdmitted(t *testing.T) {
 				t.Errorf("%d bytes, and %d records were appended", len(got), tail)
 			}
 			if installed != "" {
-				ws[1].ok(t, "", "fence", addr)
+				ws[1].ok(t, "", "fence", addr, "--clear")
 			}
 		}
 	})

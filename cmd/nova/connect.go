@@ -42,15 +42,16 @@ func (f *clientFlags) client(p *program) (*client.Client, error) {
 	if f.timeout <= 0 {
 		return nil, cli.Usage("", "--timeout must be positive, got %v", f.timeout)
 	}
+	if cli.GivenEmpty(f.verb, "server") { // probably an unset shell variable
+		const hint = "give a URL, or leave out --server to use NOVA_SERVER or the default"
+		return nil, cli.Usage(hint, "--server is empty")
+	}
 	target := cmp.Or(f.server, p.env("NOVA_SERVER"), defaultServer)
 	u, err := url.Parse(target)
 	if err != nil || u.User != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
 		// The URL is not shown because it may contain a password.
 		return nil, cli.Usage("set --server or NOVA_SERVER to http://host:port or https://host:port; pass a bearer token by --token-file or NOVA_TOKEN",
 			"the server's URL must be http:// or https://, with a host and without a user")
-	}
-	if cli.GivenEmpty(f.verb, "server") {
-		p.WarnOfEmptyFlag("server", u.Scheme+"://"+u.Host)
 	}
 	token, err := bearerToken(f.tokenFile, p.env("NOVA_TOKEN"))
 	if err != nil {

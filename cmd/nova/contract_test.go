@@ -68,7 +68,7 @@ func TestJSONContract(t *testing.T) {
 		{"", "ls empty"},
 		{"", "trim nova://demo/events 3"},
 		{"", "read nova://demo/events --seq-num 0"},
-		{"", "fence nova://demo/events"},
+		{"", "fence nova://demo/events --clear"},
 		{"", "bench nova://demo/events --batches 2 --per-batch 3 --size 10"},
 		{"", "rm nova://demo/events"},
 		{"", "rm nova://demo/events"},

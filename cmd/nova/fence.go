@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"io"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -11,22 +12,25 @@ import (
 
 func (p *program) fenceVerb() *cobra.Command {
 	var f clientFlags
+	var clears bool
 	c := &cobra.Command{
-		Use:   "fence ADDR [TOKEN]",
-		Short: "Install or rotate the fencing token; without a token, clear it",
-		Args:  cli.Args(1, 2, addrIs+", and optionally a token"),
+		Use:   "fence ADDR TOKEN|--clear",
+		Short: "Install or rotate the fencing token, or clear it",
+		Args:  cli.Args(1, 2, addrIs+", and a token or --clear"),
 		RunE: func(c *cobra.Command, args []string) error {
-			token := ""
-			if len(args) > 1 {
-				if token = args[1]; token == "" { // probably an unset shell variable
-					return cli.Usage("omit the argument to clear the installed token", "the token is empty")
-				}
+			p.JSON = f.json
+			token, err := tokenToInstall(c, args, clears)
+			if err != nil {
+				return err
 			}
 			cl, err := f.client(p)
 			if err != nil {
 				return err
 			}
 			tail, err := cl.Fence(c.Context(), args[0], token)
+			if err != nil && clears {
+				return unknownHint(err, "clear the token again, unless another writer has taken over")
+			}
 			if err != nil {
 				return unknownHint(err, "fence again with the same token, unless another writer has taken over")
 			}
@@ -45,7 +49,26 @@ func (p *program) fenceVerb() *cobra.Command {
 		},
 	}
 	f.add(c)
+	c.Flags().BoolVar(&clears, "clear", false, "clear the token, so that only writers without one can append")
 	return c
+}
+
+// tokenToInstall returns the token in the arguments of nova fence, or "" for --clear. A missing or empty token is
+// probably an unset shell variable, so it clears nothing.
+func tokenToInstall(verb *cobra.Command, args []string, clears bool) (string, error) {
+	hint := "give a token, or clear the installed one with " +
+		strings.Replace(commandLine(verb, "fence", args[0]), "nova fence", "nova fence --clear", 1)
+	switch hasToken := len(args) > 1; {
+	case clears && hasToken:
+		return "", cli.Usage("give only one of them", "a token conflicts with --clear")
+	case clears:
+		return "", nil
+	case !hasToken:
+		return "", cli.Usage(hint, "the token is missing")
+	case args[1] == "":
+		return "", cli.Usage(hint, "the token is empty")
+	}
+	return args[1], nil
 }
 
 func (p *program) tokenVerb() *cobra.Command {

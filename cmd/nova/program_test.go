@@ -352,35 +352,21 @@ func TestMistypedVerbGetsASuggestion(t *testing.T) {
 	}
 }
 
-func TestAnEmptyServerFlagWarns(t *testing.T) {
-	url := "http://" + closedPort(t)
-	warning := "nova: warning: --server is empty, so any request goes to " + url + "\n"
-	for flag, want := range map[string]int{"--server=": 1, "--server=" + url: 0, "--json": 0} {
-		r := start(t, map[string]string{"NOVA_SERVER": url}, nil, "ls", "--timeout=1ms", flag)
-		r.wait(t)
-		if got := strings.Count(r.err.String(), warning); got != want {
-			t.Errorf("%s: got %d warnings, want %d: %s", flag, got, want, &r.err)
-		}
+func TestAnUnsetVariableChangesNothing(t *testing.T) {
+	w := serve(t)
+	w.ok(t, "", "create", addr)
+	w.ok(t, "", "fence", addr, "gen-1")
+	for want, args := range map[string][]string{
+		"--server is empty":              {"fence", addr, "gen-2", "--server="},
+		"the token is missing":           {"fence", addr},
+		"the token is empty":             {"fence", addr, ""},
+		"a token conflicts with --clear": {"fence", addr, "gen-2", "--clear"},
+		"--nats is empty":                {"serve", "--listen=127.0.0.1:0", "--data", t.TempDir(), "--nats="},
+	} {
+		holds(t, w.fails(t, cli.ExitUsage, "", args...).Error, want)
 	}
-}
+	holds(t, w.ok(t, "", "token", addr), "gen-1")
 
-func TestAnEmptyNATSFlagWarns(t *testing.T) {
-	hangsUp := testkit.Value(net.Listen("tcp", "127.0.0.1:0"))
-	defer hangsUp.Close()
-	go func() {
-		for conn, err := hangsUp.Accept(); err == nil; conn, err = hangsUp.Accept() {
-			_ = conn.Close()
-		}
-	}()
-
-	addr := hangsUp.Addr().String()
-	env := map[string]string{"NOVA_NATS": "nats://" + addr}
-	warning := `"nova: --nats is empty" using=` + addr
-	for flag, want := range map[string]int{"--nats=": 1, "--nats=nats://" + addr: 0, "--log-level=info": 0} {
-		r := start(t, env, nil, "serve", "--listen=127.0.0.1:0", flag)
-		r.wait(t)
-		if got := strings.Count(r.err.String(), warning); got != want {
-			t.Errorf("%s: got %d warnings, want %d: %s", flag, got, want, &r.err)
-		}
-	}
+	hint := w.fails(t, cli.ExitUsage, "", "fence", addr).Hint
+	holds(t, w.ok(t, "", strings.Fields(strings.Split(hint, "`")[1])[1:]...), "no fencing token")
 }

@@ -58,14 +58,14 @@ func (p *program) serveVerb() *cobra.Command {
 				p.errorLog = p.logger(f)
 			}
 			f.dataGiven, f.syncGiven, f.credGiven = c.Flags().Changed("data"), c.Flags().Changed("sync"), c.Flags().Changed("creds")
-			natsIsEmpty := cli.GivenEmpty(c, "nats") // before NOVA_NATS replaces the value
+			if cli.GivenEmpty(c, "nats") { // probably an unset shell variable
+				const hint = "give a URL, or leave out --nats to use NOVA_NATS or an embedded server"
+				return cli.Usage(hint, "--nats is empty")
+			}
 			f.nats = cmp.Or(f.nats, p.env("NOVA_NATS"))
 			f.creds = cmp.Or(f.creds, p.env("NATS_CREDS"))
 			if err := cmp.Or(checkIsPath("NATS_CREDS", f.creds), f.validate()); err != nil {
 				return err
-			}
-			if natsIsEmpty {
-				p.logger(f).Warn("nova: --nats is empty", "using", cmp.Or(hostsOf(f.nats), "an embedded server"))
 			}
 			return p.serve(c.Context(), f)
 		},

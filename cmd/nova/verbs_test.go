@@ -38,7 +38,7 @@ func TestConcurrencyGuideCommands(t *testing.T) {
 			t.Errorf("append %v: %+v", args, f)
 		}
 	}
-	holds(t, w.ok(t, "", "fence", addr), "no fencing token from 2 on")
+	holds(t, w.ok(t, "", "fence", addr, "--clear"), "no fencing token from 2 on")
 	if f := w.fails(t, exitLost, "y\n", "append", addr, "--fencing-token", "gen-42"); f.FencingToken == nil || *f.FencingToken != "" || !strings.Contains(f.Hint, "has no fencing token") {
 		t.Errorf("a token where none is installed: %+v", f)
 	}

@@ -10,14 +10,20 @@ import (
 )
 
 // version must change whenever apply computes other rows from the same records.
-const version = "1"
+const version = "2"
 
 // apply updates the rows for one record. It checks no balance: transfer did that before the record was appended.
 func apply(tx *ledgerv1fold.LedgerTx, r ledgerv1fold.LedgerRecord) error {
 	if d := r.Value.GetDeposit(); d != nil {
+		if d.Cents <= 0 {
+			return fold.RejectRecord(errAmount)
+		}
 		return add(tx, d.Account, d.Cents)
 	}
 	if t := r.Value.GetTransfer(); t != nil {
+		if t.Cents <= 0 {
+			return fold.RejectRecord(errAmount)
+		}
 		return errors.Join(add(tx, t.From, -t.Cents), add(tx, t.To, t.Cents), tx.Receipt.Put(&ledgerv1.Receipt{Id: t.Id, Record: r.SeqNum}))
 	}
 	return fold.RejectRecord(errors.New("neither a deposit nor a transfer"))
@@ -31,10 +37,16 @@ func add(tx *ledgerv1fold.LedgerTx, id uint32, cents int64) error {
 	return tx.Account.Put(&ledgerv1.Account{Id: id, Cents: account.GetCents() + cents})
 }
 
-var errDeclined = errors.New("insufficient funds, or no such account")
+var (
+	errAmount   = errors.New("the amount must be positive") // a negative transfer would take the receiver's money
+	errDeclined = errors.New("insufficient funds, or no such account")
+)
 
 // transfer makes a transfer unless it has been made, or would overdraw the account. Any number of nodes may call it at once.
 func transfer(ctx context.Context, p *ledgerv1fold.LedgerProjection, t *ledgerv1.Transfer) error {
+	if t.Cents <= 0 {
+		return errAmount
+	}
 	_, err := p.Decide(ctx, func(v ledgerv1fold.LedgerView) ([]*ledgerv1.Entry, error) {
 		made, err1 := v.Receipt.Has(ctx, ledgerv1fold.ReceiptKey{ID: t.Id})
 		from, _, err2 := v.Account.Get(ctx, ledgerv1fold.AccountKey{ID: t.From})

@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"net/http"
+	"slices"
 	"testing"
 
 	"github.com/typedfold/fold/examples/internal/exampletest"
@@ -32,5 +33,13 @@ func TestDeployments(t *testing.T) {
 			}
 			s.end(t)
 		})
+	}
+}
+
+// A host, unlike a pod, may have a public address, and the admin port has no authentication.
+func TestTheUnitKeepsTheAdminPortPrivate(t *testing.T) {
+	unit := deploytest.Read(t, "../../deploy", "systemd/router.service")[0]
+	if !slices.Contains(unit.Args, "--admin=127.0.0.1:8081") {
+		t.Errorf("got %q, want the admin port on the loopback", unit.Args)
 	}
 }

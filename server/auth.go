@@ -75,7 +75,8 @@ func checkGrants(grants []Grant) error {
 			return fmt.Errorf("auth: grant %q has %w", g.Name, err)
 		}
 		if j, ok := seen[g.Token]; ok {
-			return fmt.Errorf("auth: grants %d (%q) and %d (%q) have the same token; give each its own, or merge them", j+1, grants[j].Name, i+1, g.Name)
+			return fmt.Errorf("auth: grants %d (%q) and %d (%q) have the same token; give each its own, or merge them",
+				j+1, grants[j].Name, i+1, g.Name)
 		}
 		seen[g.Token] = i
 	}

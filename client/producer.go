@@ -71,6 +71,7 @@ type Producer struct {
 	wake   chan struct{} // something was staged, or Close was called
 
 	unseen unseenFailures
+	trail  *nova.Trail // nil if batches are resent unchecked
 
 	mu       sync.Mutex
 	queue    []*batch // not sent on this connection, in order
@@ -171,6 +172,9 @@ func (c *Client) OpenStream(ctx context.Context, addr string, opts ...StreamOpti
 	if err != nil {
 		p.cancel(err)
 		return nil, fmt.Errorf("open %s: %w", addr, err)
+	}
+	if p.trail = nova.TrailOf(ctx); p.trail != nil {
+		p.trail.Advance(nova.Span{Start: first.tail.SeqNum, End: first.tail.SeqNum})
 	}
 	go p.run(first)
 	return p, nil

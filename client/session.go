@@ -24,6 +24,7 @@ type connection struct {
 	cancel  context.CancelFunc
 	more    *cork
 	closed  sync.Once
+	tail    Tail  // when the session was opened
 	answers int   // results received
 	sent    int64 // bytes of the request so far
 }
@@ -78,6 +79,7 @@ func (p *Producer) open(ctx context.Context) (*connection, error) {
 		c.close()
 		return nil, openError(err)
 	}
+	c.tail = tailOf(first.GetOpened().GetTail())
 	p.mu.Lock()
 	p.merge = mergeLimit(first.GetOpened().GetMaxBatchBytes())
 	p.mu.Unlock()
@@ -125,6 +127,11 @@ func (p *Producer) run(c *connection) {
 				return
 			}
 		}
+		if err := p.settleStored(c); err != nil {
+			c.close()
+			p.failAll(cmp.Or(context.Cause(p.ctx), err))
+			return
+		}
 	}
 }
 
@@ -141,7 +148,7 @@ func (p *Producer) requeue(c *connection, err error) error {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if len(p.inFlight) > 0 && !connect.IsWireError(err) {
+	if isCut := !connect.IsWireError(err) && !errors.Is(err, errOvertaken); isCut && len(p.inFlight) > 0 {
 		if stop := p.cuts.add(span{p.inFlight[0].offset, c.sent}, c.answers, err); stop != nil {
 			return stop
 		}
@@ -237,6 +244,9 @@ func (p *Producer) receive(c *connection) error {
 				c.cancel()
 				return err
 			}
+			if p.trail != nil {
+				p.trail.Advance(nova.Span{Start: r.Start.SeqNum, End: r.End.SeqNum})
+			}
 			p.completeOldest(r, nil)
 		case *novav1.AppendSessionResponse_Miss:
 			p.mu.Lock()
@@ -246,6 +256,10 @@ func (p *Producer) receive(c *connection) error {
 			if !missed {
 				c.cancel()
 				return &protocolError{"sequence mismatch for a batch that is unconditional or was not sent"}
+			}
+			if p.trail != nil {
+				c.cancel()
+				return errOvertaken
 			}
 			p.completeOldest(nil, &SequenceError{Tail: tailOf(m.Miss.GetTail()), Resent: resent})
 		default:
@@ -328,7 +342,7 @@ func (p *Producer) mayGrowIntoCut(c *connection) bool {
 
 // untilNext returns the time until the next batch may be sent. The caller must hold mu.
 func (p *Producer) untilNext(c *connection) time.Duration {
-	if len(p.queue) == 0 || len(p.inFlight) >= maxUnacked {
+	if len(p.queue) == 0 || len(p.inFlight) >= maxUnacked || p.awaitsResend() {
 		return time.Hour
 	}
 	b := p.queue[0]

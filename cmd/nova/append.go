@@ -53,8 +53,9 @@ func (a *appended) String() string {
 
 // partialError is a failed append, with the part that succeeded.
 type partialError struct {
-	done appended
-	err  error
+	done    appended
+	err     error
+	inDoubt *lineRange
 }
 
 func (e *partialError) Error() string { return e.err.Error() }
@@ -76,7 +77,8 @@ func (p *program) appendVerb() *cobra.Command {
 		Short: "Append the lines of the standard input, or of a file",
 		Long: `Append each line of the standard input, or of a file, as a record.
 
-By default records are appended at least once: unacknowledged ones are resent after a lost connection.
+After a lost connection the command reads the stream to find out what was stored, and resends only the rest.
+If it can't tell, it stops and names the lines in doubt.
 
 With --match-seq-num the append succeeds only if the records get consecutive sequence numbers from that one.
 A batch is then resent only if it was certainly not written.
@@ -107,6 +109,7 @@ A batch is sent when it is full or the input ends. For an input with pauses, --l
 			}
 			f.lingers = c.Flags().Changed("linger")
 			a := appender{c: cl, addr: args[0], f: f, in: newRecordReader(in, f.format, p.Stderr)}
+			a.trail.Read = a.sightings
 			stop := cli.Progress(p.progressAfter, func(elapsed time.Duration) {
 				fmt.Fprintf(p.Stderr, "nova: %s appended (%v)\n", records(a.acked.Load()), elapsed.Round(time.Second))
 			})
@@ -115,12 +118,15 @@ A batch is sent when it is full or the input ends. For an input with pauses, --l
 			} else {
 				err = a.plain(c.Context())
 			}
+			if err == nil {
+				err = a.checkResent(c.Context())
+			}
 			stop()
 			if isFile && errors.As(err, new(*inputError)) {
 				err = fmt.Errorf("%s: %w", f.input, err)
 			}
 			if err != nil {
-				return &partialError{a.done, err}
+				return &partialError{a.done, err, a.inDoubt}
 			}
 			p.Print(a.done, func(w io.Writer) { fmt.Fprintln(w, &a.done) })
 			return nil
@@ -143,6 +149,9 @@ type appender struct {
 	in    *recordReader
 	acked atomic.Uint64 // done.Records, for the progress report
 	done  appended
+
+	trail   nova.Trail
+	inDoubt *lineRange
 }
 
 // matching appends conditional batches one at a time, each expecting the end of the previous one.
@@ -179,8 +188,15 @@ type appendCall func([]client.Record) (*client.AppendResult, error)
 
 // send appends a batch of b with call. If the batch is refused as too large, send appends it in halves, and b makes
 // smaller ones from then on. The limits of NATS and of a proxy are not known in advance.
-func (a *appender) send(ctx context.Context, b *batcher, batch []client.Record, call appendCall) error {
-	r, err := a.persist(ctx, batch, call)
+func (a *appender) send(ctx context.Context, b *batcher, batch []inputRecord, call appendCall) error {
+	bare := make([]client.Record, len(batch))
+	for i := range batch {
+		bare[i] = batch[i].Record
+	}
+	r, err := a.persist(ctx, bare, call)
+	if mayBeStored(err) {
+		a.doubt(batch[0].line, batch[len(batch)-1].line)
+	}
 	if err == nil {
 		a.done.add(uint64(len(batch)), r)
 		a.acked.Add(uint64(len(batch)))
@@ -210,11 +226,15 @@ func (a *appender) persist(ctx context.Context, batch []client.Record, call appe
 		if a.done.Records == 0 || !errors.Is(err, client.ErrUnavailable) {
 			return r, err
 		}
-		pause := backoff.Shorten(backoff.Double(50*time.Millisecond, attempt, 2*time.Second))
-		if backoff.Sleep(ctx, pause) != nil {
+		if pauseBefore(ctx, attempt) != nil {
 			return nil, err
 		}
 	}
+}
+
+// pauseBefore waits before a retry, counted from 0.
+func pauseBefore(ctx context.Context, retry int) error {
+	return backoff.Sleep(ctx, backoff.Shorten(backoff.Double(50*time.Millisecond, retry, 2*time.Second)))
 }
 
 // tooLarge reports whether a batch was refused for its size, so that nothing of it was written. The server's reason
@@ -226,7 +246,7 @@ func tooLarge(err error) bool {
 
 // plain appends records as they are read, with many in flight.
 func (a *appender) plain(ctx context.Context) (err error) {
-	opening, cancel := within(ctx, a.f.timeout)
+	opening, cancel := within(nova.WithTrail(ctx, &a.trail), a.f.timeout)
 	p, err := a.c.OpenStream(opening, a.addr, client.WithFencingToken(a.f.token), client.WithLinger(a.f.linger))
 	cancel()
 	if errors.Is(err, client.ErrNeedsHTTP2) {
@@ -239,27 +259,35 @@ func (a *appender) plain(ctx context.Context) (err error) {
 	defer cancelLate()
 	reading, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
-	tickets := make(chan *client.Ticket, maxTickets)
-	var settled sync.WaitGroup
+	tickets := make(chan lineTicket, maxTickets)
 	var failed error
+	fail := func(err error) {
+		failed = cmp.Or(failed, err)
+		stop(err)
+	}
+	var settled sync.WaitGroup
 	settled.Go(func() {
 		for t := range tickets {
-			if e := a.settle(late, t); e != nil && failed == nil {
-				failed = e
-				stop(e)
-			}
+			a.settle(late, t, fail)
 		}
 	})
-	readErr := a.submit(reading, p, tickets)
+	unqueued, readErr := a.submit(reading, p, tickets)
 	close(tickets)
 	closing, cancel := within(late, a.f.timeout)
 	defer cancel()
 	closeErr := p.Close(closing)
 	settled.Wait()
+	if unqueued.Ticket != nil {
+		a.settle(late, unqueued, fail)
+	}
 	switch {
-	case failed != nil && late.Err() != nil:
+	case a.inDoubt != nil && late.Err() != nil:
 		return fmt.Errorf("%w: %w: the last records were not acknowledged", errInterrupted, client.ErrOutcomeUnknown)
-	case failed != nil:
+	case errors.As(failed, new(*timeoutError)) && a.inDoubt != nil:
+		return fmt.Errorf("%w: %w", client.ErrOutcomeUnknown, failed)
+	case errors.As(failed, new(*timeoutError)):
+		return fmt.Errorf("%w: %w", client.ErrUnavailable, failed)
+	case failed != nil && late.Err() == nil:
 		return failed
 	case ctx.Err() != nil:
 		return errInterrupted
@@ -279,6 +307,9 @@ func (a *appender) withoutSession(ctx context.Context) error {
 	late, cancel := withGrace(ctx)
 	defer cancel()
 	b := batcher{in: readAll(reading, a.in), bytes: nova.MaxBatchBytes / 2, linger: a.f.linger, lingers: true, partial: true}
+	if tail, err := a.c.Tail(ctx, a.addr); err == nil { // the token may be one that can only append
+		a.trail.Advance(nova.Span{Start: tail.SeqNum, End: tail.SeqNum})
+	}
 	for {
 		batch, err := b.next(ctx)
 		if ctx.Err() != nil {
@@ -288,7 +319,7 @@ func (a *appender) withoutSession(ctx context.Context) error {
 			return err
 		}
 		err = a.send(ctx, &b, batch, func(part []client.Record) (*client.AppendResult, error) {
-			return a.c.Presenting(a.f.token).Append(late, a.addr, part...)
+			return a.appendOnce(ctx, late, part)
 		})
 		if err != nil {
 			return err
@@ -299,40 +330,53 @@ func (a *appender) withoutSession(ctx context.Context) error {
 // maxTickets limits the unacknowledged records. The producer limits their bytes.
 const maxTickets = 16 << 10
 
-// submit queues records until the input ends or ctx is done. It does not wait for a blocked read of the input.
-func (a *appender) submit(ctx context.Context, p *client.Producer, tickets chan<- *client.Ticket) error {
+// lineTicket is the pending result of a line.
+type lineTicket struct {
+	*client.Ticket
+	line uint64
+}
+
+// submit queues records until the input ends or ctx is done. It does not wait for a blocked read of the input. It
+// returns the last ticket if tickets had no room for it.
+func (a *appender) submit(ctx context.Context, p *client.Producer, tickets chan<- lineTicket) (lineTicket, error) {
 	in := readAll(ctx, a.in)
 	for {
 		select {
 		case rec, ok := <-in.records:
 			if !ok {
-				return in.err
+				return lineTicket{}, in.err
 			}
+			t := lineTicket{p.Submit(ctx, rec.Record), rec.line}
 			select {
-			case tickets <- p.Submit(ctx, rec):
+			case tickets <- t:
 			case <-ctx.Done():
-				return ctx.Err()
+				return t, ctx.Err()
 			}
 		case <-p.Done(): // report a fence without waiting for more input
-			return p.Err()
+			return lineTicket{}, p.Err()
 		case <-ctx.Done():
-			return ctx.Err()
+			return lineTicket{}, ctx.Err()
 		}
 	}
 }
 
-// settle waits for one record's result.
-func (a *appender) settle(ctx context.Context, t *client.Ticket) error {
+// settle waits for one line's result. It calls fail with an error, or if the result is late. fail must lead to the end
+// of the producer, which gives every ticket its result.
+func (a *appender) settle(ctx context.Context, t lineTicket, fail func(error)) {
 	waiting, cancel := within(ctx, a.f.timeout)
 	defer cancel()
 	r, err := t.Wait(waiting)
+	if err != nil && waiting.Err() != nil {
+		fail(context.Cause(waiting))
+		r, err = t.Wait(context.WithoutCancel(ctx))
+	}
+	if mayBeStored(err) || err == nil && a.inDoubt != nil {
+		a.doubt(t.line, t.line)
+	}
 	if err != nil {
-		if cause := context.Cause(waiting); cause != nil && errors.Is(err, context.DeadlineExceeded) {
-			return fmt.Errorf("%w: %w", client.ErrOutcomeUnknown, cause)
-		}
-		return err
+		fail(err)
+		return
 	}
 	a.done.add(1, r)
 	a.acked.Add(1)
-	return nil
 }

@@ -79,6 +79,8 @@ type failure struct {
 	Outcome string `json:"outcome,omitempty"`
 	// Appended is what was acknowledged before the error.
 	Appended *appended `json:"appended,omitempty"`
+	// InDoubt are the lines that may or may not be stored.
+	InDoubt *lineRange `json:"in_doubt,omitempty"`
 }
 
 func failureOf(err error, code int) failure {
@@ -107,6 +109,9 @@ func failureOf(err error, code int) failure {
 	}
 	if errors.As(err, &part) && part.done.Records > 0 {
 		f.Appended = &part.done
+	}
+	if part != nil && part.inDoubt != nil {
+		f.InDoubt, f.Outcome = part.inDoubt, nova.OutcomeUnknown
 	}
 	return f
 }

@@ -25,7 +25,7 @@ func TestHintsAllowForALateWrite(t *testing.T) {
 		{"append", errors.Join(unknown, refused), "a retry can store them twice"},
 		{"append", &client.FenceError{Installed: "next", Resent: true}, "a retry can store them twice"},
 		{"append --match-seq-num 5", &partialError{err: unknown}, "try again with the same --match-seq-num"},
-		{"append --match-seq-num 5", &partialError{two, unknown},
+		{"append --match-seq-num 5", &partialError{done: two, err: unknown},
 			"remove the first 2 records from the input, and try again with --match-seq-num 7"},
 		{"append --match-seq-num 5", &client.SequenceError{}, "an earlier attempt"},
 		{"fence", unknownHint(unknown, "again"), "again; the first attempt can still arrive and replace a newer token"},

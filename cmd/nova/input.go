@@ -9,15 +9,21 @@ import (
 	"github.com/typedfold/fold/internal/nova"
 )
 
+// inputRecord is a record, and the number of its line.
+type inputRecord struct {
+	client.Record
+	line uint64
+}
+
 // input delivers the records of a recordReader on a channel.
 type input struct {
-	records <-chan client.Record // closed at the end
-	err     error                // nil at EOF; valid once records is closed
+	records <-chan inputRecord // closed at the end
+	err     error              // nil at EOF; valid once records is closed
 }
 
 // readAll reads in the background until the input ends or ctx is done. A blocked read is abandoned.
 func readAll(ctx context.Context, r *recordReader) *input {
-	records := make(chan client.Record, 256)
+	records := make(chan inputRecord, 256)
 	in := &input{records: records}
 	go func() {
 		defer close(records)
@@ -30,7 +36,7 @@ func readAll(ctx context.Context, r *recordReader) *input {
 				return
 			}
 			select {
-			case records <- rec:
+			case records <- inputRecord{rec, r.lines}:
 			case <-ctx.Done():
 				in.err = ctx.Err()
 				return
@@ -45,16 +51,16 @@ type batcher struct {
 	in      *input
 	bytes   int // of a batch of several records
 	linger  time.Duration
-	lingers bool           // a batch that is not full is sent after linger; else only when the input ends
-	partial bool           // the records before a bad line are returned before its error
-	held    *client.Record // a record that did not fit into the previous batch
+	lingers bool         // a batch that is not full is sent after linger; else only when the input ends
+	partial bool         // the records before a bad line are returned before its error
+	held    *inputRecord // a record that did not fit into the previous batch
 }
 
 // next returns the next batch, or none at the end of the input.
-func (b *batcher) next(ctx context.Context) (batch []client.Record, err error) {
+func (b *batcher) next(ctx context.Context) (batch []inputRecord, err error) {
 	size := 0
 	var late <-chan time.Time
-	add := func(rec client.Record) {
+	add := func(rec inputRecord) {
 		if batch = append(batch, rec); len(batch) == 1 && b.lingers {
 			late = time.After(b.linger)
 		}

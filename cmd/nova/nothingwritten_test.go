@@ -33,7 +33,7 @@ func TestReplicasOfOneServer(t *testing.T) {
 func TestUsageMeansThatNothingWasChanged(t *testing.T) {
 	bad := fmt.Errorf("append: %w", &client.InvalidError{Err: errors.New("too large")})
 	for records, want := range map[uint64]int{0: cli.ExitUsage, 3: cli.ExitFailed} {
-		err := &partialError{appended{Records: records}, bad}
+		err := &partialError{done: appended{Records: records}, err: bad}
 		if got := codeOf(err); got != want {
 			t.Errorf("behind %d records the code is %d", records, got)
 		}

@@ -43,6 +43,9 @@ func (p *program) run(ctx context.Context, args []string) int {
 		case appendedNothing && !strings.Contains(text, nova.TextNothingWas):
 			text += "\nnothing was appended"
 		}
+		if f.InDoubt != nil {
+			text += fmt.Sprintf("\nin doubt: %s of the input; no later line was stored", f.InDoubt)
+		}
 		if p.errorLog != nil {
 			p.errorLog.Error("nova: exiting", "err", text, "hint", f.Hint, "code", f.Code)
 		} else {

@@ -89,6 +89,9 @@ func ForTable[K Key, V proto.Message](d *Desc[K, V], opts ...TableOption) TableC
 	return TableConfig{d: &d.d, opts: opts}
 }
 
+// AllowPartialTable lets a table join a projection whose stream has lost its first records; see fold.AllowPartialTable.
+func AllowPartialTable() TableOption { return tableOption(func(o *tableOptions) { o.partial = true }) }
+
 // StreamLog is the stream that a projection follows. Only package foldstream implements it.
 type StreamLog = projection.Log
 
@@ -279,6 +282,12 @@ func (b *ProjectionBuilder) rebuilder(f *Fold) *projection.Rebuilder {
 			}
 			return err
 		},
+	}
+	for i, d := range b.descs {
+		var o tableOptions
+		if o.apply(optionsOf(b.o.Tables, d)); o.partial {
+			r.Partial = append(r.Partial, r.Tables[i])
+		}
 	}
 	r.Options.Chunk = cmp.Or(r.Options.Chunk, b.o.Batch.Max, defaultBatchMax)
 	if fn := b.o.Events.Rebuild; fn != nil {

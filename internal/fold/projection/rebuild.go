@@ -33,8 +33,9 @@ type Rebuilder struct {
 	Source
 	Version string
 	Release *Release
-	// Tables are the full names of the tables' messages.
+	// Tables are the full names of the tables' messages. Partial are those that may lack trimmed records.
 	Tables  []string
+	Partial []string
 	Options repair.Options
 	Logger  *slog.Logger
 	// Prepare migrates a store to the tables' schemas. Project also applies records to it until it has caught up, and calls
@@ -155,8 +156,8 @@ func (r *Rebuilder) Open(ctx context.Context, req kv.OpenRequest) (kv.Watch, err
 // errRestored starts the repair that notes the stream's new creation time, by which artifacts are told apart.
 const errRestored = outdated("the stream was restored from a backup")
 
-// checkTables starts a rebuild if a table has missed records. On a trimmed stream it can only warn: a table for new kinds of
-// records is right as it is.
+// checkTables starts a rebuild if a table has missed records. On a trimmed stream that takes an artifact, unless
+// the program allows the table to be partial.
 func (r *Rebuilder) checkTables(ctx context.Context) error {
 	names, err := incomplete(r.served, r.served.Cursor(), r.Tables)
 	if err != nil || len(names) == 0 {
@@ -170,9 +171,13 @@ func (r *Rebuilder) checkTables(ctx context.Context) error {
 		r.Logger.Warn("fold: rebuilding, because a table was added and Version is the same", "tables", names, "version", r.Version)
 		return outdated(fmt.Sprintf("the tables %v are new, and need a rebuild", names))
 	}
-	r.Logger.Warn("fold: a table was added under the same Version, and the stream is trimmed: it lacks the rows of earlier records",
-		"tables", names, "version", r.Version, "records", r.served.Cursor().Revision(),
-		"hint", "harmless if only later records write to it; otherwise start with an empty store, and an artifact of a node that has always had the table")
+	if whole := r.mustBeWhole(names); len(whole) > 0 {
+		why := fmt.Sprintf("the tables %v lack the rows of earlier records", whole)
+		r.verdict.Store(&verdict{Wrong, why})
+		return outdated(why)
+	}
+	r.Logger.Info("fold: a partial table begins after the records that were applied without it",
+		"tables", names, "records", r.served.Cursor().Revision())
 	return r.served.rebuilt.commitOuter(ctx, []store.Op{incompleteOp(nil)})
 }
 

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
@@ -48,7 +49,13 @@ func (r *Rebuilder) seed(ctx context.Context, a *area, info kv.LogInfo, before u
 	if whole {
 		return "", r.beginArea(ctx, a)
 	}
-	return "", r.refuse(info, fmt.Errorf("%w: the stream is trimmed, and there is no usable artifact%s", kv.ErrCursorExpired, reasons), r.trimmedHint(info))
+	hint := r.trimmedHint(info)
+	lacking, _ := incomplete(r.served, r.served.Cursor(), r.Tables) // it only adds to the hint
+	if len(r.mustBeWhole(lacking)) > 0 || strings.Contains(reasons, lacksTables) {
+		hint = partialHint + "; otherwise: " + hint
+	}
+	err = fmt.Errorf("%w: the stream is trimmed, and there is no usable artifact%s", kv.ErrCursorExpired, reasons)
+	return "", r.refuse(info, err, hint)
 }
 
 // trimmedHint says how to get rows for a trimmed stream. A new version may have no node to export them.
@@ -85,13 +92,19 @@ func (r *Rebuilder) usable(ctx context.Context, g store.Getter, c kv.Cursor) (wh
 	return r.fitsStream(ctx, c, facts.Log, lacking)
 }
 
-// fitsStream returns why rows can't go on with the stream, or "". Tables that they lack count if the stream can fill them.
+// lacksTables begins the reason for rows that were computed without some of the tables.
+const lacksTables = "it lacks the tables"
+
+// fitsStream returns why rows can't go on with the stream, or "". They may lack a table that is allowed to be partial,
+// unless the stream can fill it.
 func (r *Rebuilder) fitsStream(ctx context.Context, c kv.Cursor, known kv.LogIdentity, lacking []string) (why string, err error) {
 	switch info, err := resumable(ctx, r.Log, c.Revision(), known); {
 	case lostTrack(err):
 		return err.Error(), nil
 	case err == nil && len(lacking) > 0 && protocol.ResumeWindowOK(0, info.First):
-		return fmt.Sprintf("it lacks the tables %v", lacking), nil
+		return fmt.Sprint(lacksTables, " ", lacking), nil
+	case err == nil && len(r.mustBeWhole(lacking)) > 0:
+		return fmt.Sprint(lacksTables, " ", r.mustBeWhole(lacking)), nil
 	default:
 		return "", err
 	}

@@ -33,6 +33,14 @@ func incomplete(g store.Getter, c kv.Cursor, tables []string) (names []string, e
 	return names, nil
 }
 
+// mustBeWhole returns those of the tables that may not be partial.
+func (r *Rebuilder) mustBeWhole(tables []string) []string {
+	return slices.DeleteFunc(slices.Clone(tables), func(name string) bool { return slices.Contains(r.Partial, name) })
+}
+
+// partialHint is the way to add a table although no node has built it from the stream's first record.
+const partialHint = "if a new table needs only later records, pass its description to fold.AllowPartialTable"
+
 // MarkIncomplete records which of the tables, given by the full names of their messages, are new to the store of a stream.
 // It must precede the migration, after which they look like the others. former has the stored names of renamed tables.
 func MarkIncomplete(

@@ -14,6 +14,7 @@ import (
 
 	ledgerv1 "github.com/typedfold/fold/examples/ledger/gen/ledger/v1"
 	lf "github.com/typedfold/fold/examples/ledger/gen/ledger/v1/ledgerv1fold"
+	"github.com/typedfold/fold/internal/follow/condition"
 	"github.com/typedfold/fold/internal/row/rowcodec"
 	runtime "github.com/typedfold/fold/runtime"
 
@@ -104,7 +105,64 @@ func TestTableIsAddedUnderTheSameVersion(t *testing.T) {
 		l.run(dir, false, options("0", 0), nil)
 		want("with an artifact that lacks it", dir, 7, "")
 		w.first = 5
-		want("with only that artifact", w.TempDir(), 2, "lacks the rows of earlier records")
+		l.run(w.TempDir(), true, o, l.wantPartialRefused)
+		o.Tables = append(o.Tables, runtime.ForTable(lf.ReceiptDesc, runtime.AllowPartialTable()))
+		want("with only that artifact", w.TempDir(), 2, "the stream is trimmed")
+	})
+}
+
+func (l *ledger) wantPartialRefused(p *runtime.Projection) {
+	l.Helper()
+	err := p.WaitHydrated(l.ctx)
+	if !errors.As(err, new(*runtime.RebuildError)) || !strings.Contains(runtime.Hint(err), "fold.AllowPartialTable") {
+		l.Errorf("got %v (%s), want a RebuildError that names the option", err, runtime.Hint(err))
+	}
+	if p.Barred(condition.Ready) == nil {
+		l.Errorf("the node is ready without its table's rows")
+	}
+}
+
+func TestTableIsAddedToATrimmedStream(t *testing.T) {
+	inWorld(t, func(w *world) {
+		l, dir, o := &ledger{world: w, codec: foldv1.Codec_CODEC_PROTO}, w.TempDir(), options("1", 0)
+		hydrates := func(p *runtime.Projection) { testkit.Check(p.WaitHydrated(w.ctx)) }
+		l.deposit(5)
+		l.run(dir, false, o, hydrates)
+		whole, source := w.TempDir(), w.source()
+		l.run(whole, true, o, func(p *runtime.Projection) {
+			hydrates(p)
+			testkit.Value(p.Export(w.ctx, filepath.Join(source.Dir, "whole")))
+		})
+		w.first = 3
+		l.run(dir, true, o, l.wantPartialRefused)
+		l.run(dir, true, o, l.wantPartialRefused) // a restart does not forget it
+		l.run(dir, false, o, hydrates)            // a rollback
+
+		other := o
+		other.Tables = []runtime.TableConfig{runtime.ForTable(lf.AccountDesc, runtime.AllowPartialTable())}
+		l.run(dir, true, other, l.wantPartialRefused)
+
+		l.deposit(2)
+		allowed := o
+		allowed.Tables = []runtime.TableConfig{runtime.ForTable(lf.ReceiptDesc, runtime.AllowPartialTable())}
+		for _, o := range []runtime.ProjectionOptions{allowed, o} { // a store needs the option only once
+			if n := l.run(dir, true, o, hydrates); n != 2 {
+				w.Errorf("a partial table has %d receipts, want 2", n)
+			}
+		}
+
+		l.deposit(1)
+		l.run(dir, false, o, hydrates)
+		o.Repair.Source = source
+		l.run(dir, true, o, func(p *runtime.Projection) {
+			hydrates(p)
+			if wrong := p.Status().WrongRows; wrong != "" {
+				w.Errorf("after the restore of an artifact: %s", wrong)
+			}
+		})
+		if n := l.run(dir, true, o, hydrates); n != 8 {
+			w.Errorf("with an artifact that has the table: %d receipts, want 8", n)
+		}
 	})
 }
 

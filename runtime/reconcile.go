@@ -74,12 +74,17 @@ func RetryBackoff(first, longest time.Duration) ReconcileOption {
 }
 
 // AfterFirstPass has Reconcile call f once each key that it found at its start has been tried. f is retried like a key.
+//
+// Use it to remove each resource for which Has is false. While f runs, Has with its context is false only if the bucket
+// has no such row: it is true for a row that the node has rejected, and for every key outside the node's scope.
 func AfterFirstPass(f func(context.Context) error) ReconcileOption {
 	if f == nil {
 		return nil
 	}
 	return reconcileOption(func(c *reconcile.Config) {
 		c.Cleanup = func(ctx context.Context) reconcile.Result {
+			ctx, end := beginSweep(ctx)
+			defer end()
 			return callHidingSecrets(ctx, nil, f)
 		}
 	})

@@ -49,13 +49,19 @@ func (t *Table[K, V]) GetInto(ctx context.Context, k K, dst V) (bool, error) {
 	return r.getInto(ctx, dst)
 }
 
-// Has reports whether there is a row at k, without decoding it.
+// Has reports whether there is a row at k, without decoding it. With the context of a running function of
+// [AfterFirstPass], it is also true if the row is rejected, or k is outside the node's scope.
 //
 //go:noinline
 func (t *Table[K, V]) Has(ctx context.Context, k K) (bool, error) {
 	r := t.v.reader()
 	*r.key.(*K) = k
-	return r.getInto(ctx, nil)
+	if has, err := r.getInto(ctx, nil); has || err != nil || !isSweeping(ctx) {
+		return has, err
+	}
+	r = t.v.reader()
+	*r.key.(*K) = k
+	return r.mayExist()
 }
 
 // Peek returns the row at k from memory, without I/O. The message is shared and must not be changed. Peek panics before

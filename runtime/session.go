@@ -14,6 +14,7 @@ import (
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 	"github.com/typedfold/fold/internal/fold/owners"
+	"github.com/typedfold/fold/internal/fold/plan"
 	"github.com/typedfold/fold/internal/follow/condition"
 	"github.com/typedfold/fold/internal/follow/core"
 	"github.com/typedfold/fold/internal/follow/follower"
@@ -30,6 +31,9 @@ var (
 	ErrSessionNotHeld = owners.ErrNotHeld
 	// ErrTaken matches the error of a session's Create if another session owns the row. That error wraps an *ExistsError.
 	ErrTaken = owners.ErrTaken
+	// ErrNoOwner matches the error of a write that leaves a row's owner field empty, although it has the context of a
+	// session's running function, or replaces a row of one of the node's sessions. Nothing was written.
+	ErrNoOwner = owners.ErrNoOwner
 )
 
 // Session owns rows for as long as its process lives. It is safe for concurrent use.
@@ -51,7 +55,8 @@ var (
 // leave it alone.
 //
 // A write without a session stores the owner field as given, and cleaners never delete a row without a session ID.
-// The previous owner logs a warning, at most hourly.
+// The previous owner logs a warning, at most hourly. On the session's own node, such a write fails with [ErrNoOwner] if
+// the field is empty. So does the write of any row with an empty owner under the context of the running function.
 //
 // The function may Create a row that the session already owns. For an unchanged row without a TTL, this takes one
 // read and no write, so it works in a full bucket, unless the node writes through a mirror or the batch changes
@@ -386,6 +391,40 @@ func (w *writer) owned(c *codec, m, given proto.Message) (proto.Message, error) 
 	}
 	own.Set(c.Schema.Owner, protoreflect.ValueOfString(id))
 	return own.Interface(), nil
+}
+
+// checkOwner returns an ErrNoOwner if op leaves out the session by mistake.
+func (w *writer) checkOwner(ctx context.Context, op kv.BatchOp) error {
+	f := w.fold()
+	if f == nil || f.owned == nil || w.o.session != nil {
+		return nil
+	}
+	if c, err := w.desc.compile(); err != nil || c.Schema.Owner == nil {
+		return nil
+	}
+	return f.owned.CheckOwner(ctx, op)
+}
+
+// checkOwners is checkOwner for each operation. Its error is a *BatchError.
+func (b *Batch) checkOwners(ctx context.Context) error {
+	for i, op := range b.batch.Ops {
+		if err := b.writers[i].checkOwner(ctx, op); err != nil {
+			return &BatchError{Index: i, Key: op.Key, Err: err}
+		}
+	}
+	return nil
+}
+
+// checkPlannedOwners is checkOwner for each change that is still to be written.
+func (w *writer) checkPlannedOwners(ctx context.Context, p *plan.Plan) error {
+	for i := range p.Changes {
+		if change := &p.Changes[i]; change.State != plan.Done {
+			if err := w.checkOwner(ctx, change.Op()); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // inSession returns op with the writer's session, if it has one.

@@ -46,7 +46,7 @@ func (a *appended) String() string {
 		text = fmt.Sprintf("1 record appended, %d", a.Start.SeqNum)
 	}
 	if between := a.End.SeqNum - a.Start.SeqNum - a.Records; between > 0 {
-		text += fmt.Sprintf(", with %s of others, or appended twice, between", records(between))
+		text += fmt.Sprintf(", with %s of others between", records(between))
 	}
 	return fmt.Sprintf("%s; the tail is %d.", text, a.Tail.SeqNum)
 }

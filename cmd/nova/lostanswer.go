@@ -87,7 +87,8 @@ func (a *appender) findOrResend(ctx context.Context, batch []client.Record) (r *
 		digests[i] = nova.DigestOf(rec.Body, rec.Headers)
 	}
 	found, err := a.trail.Find(ctx, tail.SeqNum, [][]nova.Digest{digests})
-	switch view := a.c.Presenting(a.f.token); {
+	view := a.c.Presenting(a.f.token)
+	switch {
 	case err != nil:
 		return nil, err
 	case len(found.Stored) > 0:

@@ -13,7 +13,6 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	ownedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1"
 	owned "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
-	runtime "github.com/typedfold/fold/runtime"
 )
 
 // writesWithoutASession returns each way to write the row with an ID, and no owner.
@@ -51,7 +50,7 @@ func TestARowThatIsMeantForASessionNeedsItsOwner(t *testing.T) {
 					continue // no plan changes a session's row
 				}
 				err := write(ctx)
-				if !errors.Is(err, runtime.ErrNoOwner) || !strings.Contains(fold.Hint(err), "db.With(session)") {
+				if !errors.Is(err, fold.ErrNoOwner) || !strings.Contains(fold.Hint(err), "db.With(session)") {
 					t.Errorf("%s of %s: got %v (%s), want ErrNoOwner", how, id, err, fold.Hint(err))
 				}
 			}

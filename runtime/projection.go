@@ -285,7 +285,8 @@ func (b *ProjectionBuilder) rebuilder(f *Fold) *projection.Rebuilder {
 	}
 	for i, d := range b.descs {
 		var o tableOptions
-		if o.apply(optionsOf(b.o.Tables, d)); o.partial {
+		o.apply(optionsOf(b.o.Tables, d))
+		if o.partial {
 			r.Partial = append(r.Partial, r.Tables[i])
 		}
 	}

@@ -52,7 +52,7 @@ LINK = $(if $(filter linux,$(shell $(GO) env GOOS)),-ldflags=-linkmode=internal)
 
 # These targets compile with less CPU, and share what they compile. Benchmarks and releases keep Go's defaults.
 QUICK := demo test test-long testtools generate checkgenerate vet lint api race race-short race-build luck luck-long life layouts \
-	partitions nginx bench-build
+	partitions rollouts nginx bench-build
 $(QUICK): export GOFLAGS = $(QUICK_FLAGS)
 $(QUICK): export GOGC = 400
 
@@ -228,6 +228,10 @@ random-deep: testtools ## Run many more random schedules, kills, nodes, owned ro
 	$(GO) test -timeout $(TIMEOUT) -run '^TestKilledOwner$$' ./internal/proof/owners -fold.rows 10000
 	INCIDENTS=$(or $(INCIDENTS),20) $(GO) test -timeout 2h -run '^TestIncidents$$' -parallel 12 ./internal/proof/drill
 	INCIDENTS=$(or $(INCIDENTS),200) $(GO) test -timeout 2h -run '^TestIncidentsWithRecover$$' -parallel 24 ./internal/proof/drill
+
+.PHONY: rollouts
+rollouts: ## Replace nodes on a bucket that evicts, through seeded faults, and judge every row; SEED=0 is the first of SEEDS=200
+	$(GO) test -timeout 2h -run '^TestRollouts$$' ./internal/proof/eviction -fold.rollout $(or $(SEED),0) -fold.rollouts $(or $(SEEDS),200)
 
 .PHONY: crash
 crash: ## Cut the power, kill processes and damage files under the stores and artifacts, far more than the tests do

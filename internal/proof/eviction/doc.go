@@ -20,5 +20,22 @@
 // A failure prints the history and a replay command. A seed repeats the steps, but not which overwritten values a watch
 // skips. For a longer search, set FOLD_TEST_LONG=1 and pass -fold.seeds=100 -fold.episodes=10.
 //
-// The third test increments one row from two nodes, on three replicas, through evictions, cut links and elections.
+// TestNoIncrementIsLostOrDoubled increments one row from two nodes, on three replicas, through evictions, cut links and
+// elections.
+//
+// TestRollouts replaces a fleet's nodes beside writers, on virtual time. A seed draws a plot: the bucket's limit and
+// its changes, each node's store, tables, scope and role, the order of each rollout, and a fault during it. The test
+// compares every ready node with a ledger of all stored writes, every 3 s and whenever an Open returns. It checks:
+//
+//   - A node with a wrong row reports a doubt. That excuses only a write which the node missed during its own fault,
+//     which a peer that may have filled it had missed, or which it could not know of since no marker was due.
+//   - No store loses a row or goes back to an older value, whatever its doubt.
+//   - A conditional write that is stored rests on the key's last value. Only a node that has missed a row, and that no
+//     peer could tell of it, may take it for absent.
+//   - A new store becomes ready beside peers that have its rows and may supply them, even if they all have a doubt.
+//     Otherwise it may wait, and the error of its Open has a hint.
+//   - A node that has served stays ready, and heals beside a peer that has missed nothing.
+//
+// A failure prints the plot, the history and a replay command. A seed repeats the plot, but not the order of events
+// within one instant. A paused node only loses its link: its timers go on. A killed one closes its store.
 package eviction

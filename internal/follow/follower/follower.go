@@ -288,7 +288,7 @@ func endsWithin(done <-chan struct{}, d time.Duration) bool {
 }
 
 func (f *Follower) opened(ow *openWatch) {
-	info := ow.reading.info
+	info, known := ow.reading.info, f.log.getIdentity()
 	f.cfg.Parting.Opened(info, !ow.after.IsNone() && !f.draft.logChanged)
 	f.clearRefusal()
 	f.watch, f.turns, f.abandoned, f.draft.queued = ow, nil, "", false
@@ -302,7 +302,7 @@ func (f *Follower) opened(ow *openWatch) {
 		f.fill.startOver(kept.AtFirstLoad(info.Last))
 		f.fill.wasBounded.Store(false)
 	}
-	f.noteBounded(info)
+	f.noteBounded(known, info)
 	f.draft.Head = max(f.draft.Head, info.Last)
 	if f.loading(f.m.Committed(), f.draft.Settled) {
 		f.loadTo = info.Last

@@ -60,9 +60,19 @@ func (f *Follower) policy(r kv.Retention, cursor kv.Cursor) eviction.Policy {
 }
 
 // noteBounded records a reading that makes fillState.wasBounded true, and reports whether it is the first.
-func (f *Follower) noteBounded(log kv.LogInfo) (first bool) {
+func (f *Follower) noteBounded(known kv.LogIdentity, log kv.LogInfo) (first bool) {
 	policy := eviction.Of(log.Retention)
-	return f.cfg.Owned == nil && policy.Bounded() && policy.HasEvicted() && !f.fill.wasBounded.Swap(true)
+	hasEvicted := (policy.Bounded() && policy.HasEvicted()) || eviction.EvictedUnderRemovedLimit(known, log.Retention)
+	return f.cfg.Owned == nil && hasEvicted && !f.fill.wasBounded.Swap(true)
+}
+
+// ExpectEviction records that a limit is about to evict a row of the store. The limit may be removed again before the
+// next reading, and the row would then look purged.
+func (f *Follower) ExpectEviction() {
+	if !f.fill.wasBounded.Swap(true) {
+		f.post(input{machine.RetentionRead{Evicted: true}})
+		f.post(recordsChanged{})
+	}
 }
 
 // Reading returns the latest reading of the log, and when it arrived. That time is zero if there is none.

@@ -147,7 +147,7 @@ func (f *Follower) ExplainLostBucket(err error) error {
 	if f.inMemory() {
 		return &lostBucketError{err, what + "create it with fold bucket create, and write the rows again, as with " +
 			"fold apply: the node switches once the bucket has most of them, and drops the others; " +
-			"or, if the program passes CreateBucket, restart it to start afresh"}
+			"or, if the program passes CreateBucket, stop all such nodes and start them afresh"}
 	}
 	dir := shell.Path(f.cfg.Store.Info().Path)
 	return &lostBucketError{err, what + "to keep them, restore the bucket or create it with its earlier settings, " +

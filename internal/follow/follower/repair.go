@@ -90,20 +90,21 @@ func (f *Follower) readLog(ctx context.Context) (*reading, error) {
 		f.post(recordsChanged{})
 	}
 	f.cfg.Parting.Read(info)
-	if f.noteBounded(info) {
+	if f.noteBounded(known, info) {
 		f.post(recordsChanged{})
 	}
 	// Once a limit is removed, the rows that it evicted would look purged, to an audit and to a running repair.
-	if f.sawEviction(info) && !cursor.SeenEvicting {
+	if f.sawEviction(known, info) && !cursor.SeenEvicting {
 		f.post(input{machine.RetentionRead{Evicted: true}})
 	}
 	return r, nil
 }
 
 // sawEviction reports whether the cursor must record an eviction. A mirror may skip one at any time without noticing.
-func (f *Follower) sawEviction(info kv.LogInfo) bool {
+func (f *Follower) sawEviction(known kv.LogIdentity, info kv.LogInfo) bool {
 	policy := eviction.Of(info.Retention)
-	return policy.HasEvicted() || (f.cfg.Tables.Mirror && policy.Evicts())
+	hasEvicted := policy.HasEvicted() || eviction.EvictedUnderRemovedLimit(known, info.Retention)
+	return hasEvicted || (f.cfg.Tables.Mirror && policy.Evicts())
 }
 
 // Doubts returns the reasons for an audit that apply to a fold. A mirror does not miss what was evicted.

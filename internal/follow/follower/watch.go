@@ -100,7 +100,7 @@ func (f *Follower) open(e machine.OpenWatch) {
 		ow.order.after = req.After.Revision()
 		ow.gaps, ow.arrivals = newGapDetector(req, info, f.log.markerRules), newArrivals(req, info)
 		in := OpenedInput(info, req.After, listed)
-		in.Evicted, in.AuditReasons = f.sawEviction(info), Doubts(f.cfg.Tables, in.AuditReasons)
+		in.Evicted, in.AuditReasons = f.sawEviction(req.Known, info), Doubts(f.cfg.Tables, in.AuditReasons)
 		mirrorsTTLs := f.mirrors() && info.Markers.MessageTTL
 		urgent := inherited && (mirrorsTTLs || f.log.purgeSeen.get() != 0)
 		// A re-list takes gaps for normal, so it misses what is evicted between the repair's listing and its delivery.

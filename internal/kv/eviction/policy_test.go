@@ -114,3 +114,27 @@ func withFloor(f kv.Floor) kv.Retention {
 	r.Floor = f
 	return r
 }
+
+func TestARemovedLimitCountsOnceTheLogHasLostItsStart(t *testing.T) {
+	hadMaxAge := kv.LogIdentity{AgeLimit: time.Hour.Nanoseconds()}
+	hadSize := kv.LogIdentity{Floor: kv.Floor{Life: Unlimited, Bytes: 1 << 20, Messages: Unlimited}}
+	hadTTLs := kv.LogIdentity{Floor: Of(byTTL).Floor()}
+	for name, c := range map[string]struct {
+		known kv.LogIdentity
+		now   kv.Retention
+		want  bool
+	}{
+		"a max age":          {hadMaxAge, kv.Retention{First: 2}, true},
+		"a size limit":       {hadSize, kv.Retention{First: 2}, true},
+		"nothing is gone":    {hadMaxAge, kv.Retention{First: 1}, false},
+		"there was no limit": {kv.LogIdentity{}, kv.Retention{First: 2}, false},
+		"only TTLs":          {hadTTLs, kv.Retention{First: 2}, false},
+	} {
+		if got := EvictedUnderRemovedLimit(c.known, c.now); got != c.want {
+			t.Errorf("%s: got %t, want %t", name, got, c.want)
+		}
+	}
+	if p := Of(byTTL).OnceBounded(true); !p.HasKeptRows() {
+		t.Error("a log that still allows TTLs has no kept rows after its max age was removed; want it to have them")
+	}
+}

@@ -48,6 +48,15 @@ func Lowered(id kv.LogIdentity, r kv.Retention) kv.LogIdentity {
 	return id
 }
 
+// EvictedUnderRemovedLimit reports whether a log may have evicted a value under a max age or a size limit that its
+// identity has noted, and that it no longer has. The first eviction may have come after the last reading that showed it.
+func EvictedUnderRemovedLimit(known kv.LogIdentity, r kv.Retention) bool {
+	floor := gapAfter(kv.OpenRequest{Known: known}).Floor
+	hadMaxAge := floor.Life > ShortestTTL && floor.Life != Unlimited
+	wasBounded := floor != kv.Floor{} && (hadMaxAge || hasSizeLimit(floor))
+	return wasBounded && !Of(r).Bounded() && !r.Unknown && r.First > 1
+}
+
 // ArtifactResumes is CanResume for the watch after an artifact with this cursor and identity.
 func ArtifactResumes(cursor kv.Cursor, known kv.LogIdentity, log kv.LogInfo) bool {
 	return CanResume(AfterArtifact(kv.OpenRequest{After: cursor, Known: known}, log.Retention), log)

@@ -201,6 +201,9 @@ func (m *marking) check(ctx context.Context, log kv.LogInfo, now time.Time) erro
 		err = errors.Join(err, c.writeMissing(ctx, t), c.removeEnded(ctx, t))
 	}
 	m.oldest = c.needed
+	if c.hasEvicted {
+		m.f.ExpectEviction()
+	}
 	if m.hasEvicted.Swap(c.hasEvicted) != c.hasEvicted {
 		m.evictedChanged.Notify()
 	}

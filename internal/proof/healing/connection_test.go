@@ -20,7 +20,11 @@ import (
 // The sleeps in this file are on virtual time.
 
 // openOnALink returns two nodes that share a connection with the options, which fails while cut is true.
-func (f *plainFleet) openOnALink(cut *atomic.Bool, options ...nats.Option) (nodes [2]*itemDB) {
+func (f *plainFleet) openOnALink(cut *atomic.Bool, options ...nats.Option) [2]*itemDB {
+	return f.openOn(f.connectOnALink(cut, options...))
+}
+
+func (f *plainFleet) connectOnALink(cut *atomic.Bool, options ...nats.Option) *nats.Conn {
 	link := f.server.Tap(func(c net.Conn, p []byte) (int, error) {
 		if cut.Load() {
 			return 0, errors.Join(net.ErrClosed, c.Close())
@@ -29,7 +33,10 @@ func (f *plainFleet) openOnALink(cut *atomic.Bool, options ...nats.Option) (node
 	}, nil)
 	nc := testkit.Value(nats.Connect(f.server.URL(), append(options, link)...))
 	f.Cleanup(nc.Close)
+	return nc
+}
 
+func (f *plainFleet) openOn(nc *nats.Conn) (nodes [2]*itemDB) {
 	var opening sync.WaitGroup
 	for i := range nodes {
 		dir, log := f.TempDir(), nodetest.Log(f.T)
@@ -82,5 +89,21 @@ func TestAClosedConnectionFailsTheProbesOnceARestartWouldHelp(t *testing.T) {
 		time.Sleep(15 * time.Second)
 		f.wantProbes(db, http.StatusServiceUnavailable)
 		f.wantServed(db, "a", true)
+	})
+}
+
+func TestAClosedHandlerThatIsSetAfterOpenRuns(t *testing.T) {
+	withPlainFleet(t, "", func(f *plainFleet, _ *itemDB) {
+		var cut, closed atomic.Bool
+		var attempts atomic.Int32
+		nc := f.connectOnALink(&cut, nats.ReconnectErrHandler(func(*nats.Conn, error) { attempts.Add(1) }))
+		f.openOn(nc)
+		nc.SetClosedHandler(func(*nats.Conn) { closed.Store(true) })
+
+		cut.Store(true)
+		time.Sleep(10 * time.Minute)
+		if !closed.Load() || attempts.Load() != nats.DefaultMaxReconnect {
+			f.Errorf("closed: %t after %d attempts, want true after nats.go's default", closed.Load(), attempts.Load())
+		}
 	})
 }

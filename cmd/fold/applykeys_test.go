@@ -74,3 +74,21 @@ func TestYAMLTimesInRowsAndKeys(t *testing.T) {
 		holdsAll(t, apply(cli.ExitFailed, text), "with a time zone")
 	}
 }
+
+func TestAProtoFileMayHaveAnyByteInAComment(t *testing.T) {
+	const other = "syntax = 'proto3'; package other; message Other {}"
+	const table = `syntax = "proto3"; package shop; import "fold/v1/options.proto"; import "imported.proto";
+option (fold.v1.file) = {bucket: "shop"};
+message Item { option (fold.v1.table) = {key: "item.{id}"}; string id = 1; other.Other other = 2; }`
+	const latin1 = "// \xa9 its authors\n"
+	utf16 := "\xff\xfe" + strings.Join(strings.Split(table, ""), "\x00") + "\x00"
+
+	for _, text := range []string{latin1 + table, "\xef\xbb\xbf" + table, utf16} {
+		dir := t.TempDir()
+		writeFile(t, dir, "shop.proto", text)
+		writeFile(t, dir, "imported.proto", latin1+other)
+		writeFile(t, dir, "unrelated.proto", latin1)
+		writeFile(t, dir, "damaged.proto", "\xff\xfe\x00")
+		succeeds(t, nil, "apply", "--check", "-f", writeFile(t, dir, "rows.yaml", "Item: {id: a}"), "--schema", dir)
+	}
+}

@@ -66,7 +66,7 @@ func appendMessages(all []protoreflect.MessageDescriptor, list protoreflect.Mess
 func loadFiles(ctx context.Context, path string) ([]protoreflect.FileDescriptor, error) {
 	if strings.EqualFold(filepath.Ext(path), ".proto") {
 		f, err := compile(ctx, filepath.Base(path), func(name string) ([]byte, error) {
-			return textin.ReadFile(filepath.Join(filepath.Dir(path), name))
+			return textin.ReadProto(filepath.Join(filepath.Dir(path), name))
 		})
 		return []protoreflect.FileDescriptor{f}, err
 	}

@@ -215,7 +215,7 @@ func (s *sources) FindFileByPath(name string) (protocompile.SearchResult, error)
 	for _, root := range s.roots {
 		path := filepath.Join(root, name)
 		if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() && filepath.IsLocal(name) {
-			text, err := textin.ReadFile(path)
+			text, err := textin.ReadProto(path)
 			return protocompile.SearchResult{Source: bytes.NewReader(text)}, err
 		}
 	}
@@ -272,7 +272,7 @@ func (s *sources) read(ctx context.Context, m bufconfig.Module, start string) er
 				return fs.SkipDir
 			}
 		case !d.IsDir() && isProto(name) && m.Has(path):
-			if s.texts[name], err = textin.ReadFile(path); err != nil {
+			if s.texts[name], err = textin.ReadProto(path); err != nil {
 				return err
 			}
 		}

@@ -160,3 +160,15 @@ func ReadFile(path string) ([]byte, error) {
 	}
 	return b, nil
 }
+
+// ReadProto reads a proto file for the compiler, which accepts any byte in a comment. It only converts valid UTF-16.
+func ReadProto(path string) ([]byte, error) {
+	b, err := os.ReadFile(path)
+	if err != nil || !IsUTF16(b) {
+		return bytes.TrimPrefix(b, []byte(BOM)), err
+	}
+	if text, err := Decode(b); err == nil {
+		return text, nil
+	}
+	return b, nil
+}

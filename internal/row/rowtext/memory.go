@@ -121,7 +121,7 @@ func (r *Reader) checkPiece(text string, line int32, kept int) *flaw {
 
 func (r *Reader) checkMemory(need uint64, line int32, what, advice string) *flaw {
 	if need > smallNeed && r.memory == 0 {
-		r.memory = cmp.Or(container.Memory(), math.MaxUint64)
+		r.memory = min(cmp.Or(container.Memory(), math.MaxUint64), max(container.Mappable(), 1))
 	}
 	if r.memory == 0 || need <= r.memory {
 		return nil

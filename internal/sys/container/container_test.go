@@ -2,6 +2,7 @@ package container
 
 import (
 	"fmt"
+	"math"
 	"strings"
 	"testing"
 	"testing/fstest"
@@ -109,5 +110,29 @@ func TestAnUnreadableParentLosesNoOtherLimit(t *testing.T) {
 	root := tree("0::/a\n", v2, "cg/a/memory.max", mib128, "cg/memory.max/x", "")
 	if got, err := BudgetIn(root, 0); got != 32<<20 || err == nil {
 		t.Errorf("the budget is %d, %v", got, err)
+	}
+}
+
+func TestUlimitsLeaveWhatIsNotMappedYet(t *testing.T) {
+	const limits = "Max data size   %s   unlimited   bytes\nMax address space   %s   unlimited   bytes\n"
+	for _, c := range []struct {
+		data, addresses string
+		want            uint64
+	}{
+		{"unlimited", "unlimited", math.MaxUint64},
+		{"unlimited", mib512, 256 << 20},
+		{mib128, mib512, 96 << 20},
+		{"unlimited", mib128, 0},
+	} {
+		root := fstest.MapFS{
+			"proc/self/limits": {Data: fmt.Appendf(nil, limits, c.data, c.addresses)},
+			"proc/self/status": {Data: []byte("VmSize:\t  262144 kB\nVmData:\t   32768 kB\n")},
+		}
+		if got := mappableIn(root); got != c.want {
+			t.Errorf("with the limits %s and %s: got %d, want %d", c.data, c.addresses, got, c.want)
+		}
+	}
+	if got := mappableIn(fstest.MapFS{}); got != math.MaxUint64 {
+		t.Errorf("without /proc: got %d, want no limit", got)
 	}
 }

@@ -51,10 +51,13 @@ func (p *program) run(ctx context.Context, args []string) int {
 
 func (p *program) root() *cobra.Command {
 	root := &cobra.Command{Use: "fold", Long: overview}
-	root.PersistentPreRun = func(c *cobra.Command, _ []string) {
+	root.PersistentPreRunE = func(c *cobra.Command, _ []string) error {
 		p.running = c
-		p.warnOfEmptyServer()
+		if err := p.checkEmptyFlags(); err != nil {
+			return err
+		}
 		p.warnOfOverriddenContext()
+		return nil
 	}
 	p.addVerbs(root)
 	return root

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
@@ -104,18 +105,36 @@ func (p *program) serverChoice() (f serverFlags) {
 	return f
 }
 
-// warnOfEmptyServer reports an empty --server or --context, which usually comes from a variable that is not set.
-func (p *program) warnOfEmptyServer() {
-	for _, name := range []string{"server", "context"} {
-		if !cli.GivenEmpty(p.running, name) {
+// checkEmptyFlags refuses an empty flag that would let the command go to another server than was meant. Such a value
+// usually comes from a variable that is not set.
+func (p *program) checkEmptyFlags() error {
+	flags, f := p.running.Flags(), p.serverChoice()
+	if offline, _ := flags.GetBool("check"); offline {
+		return nil
+	}
+	refuse := func(name string) error {
+		return cli.Usage("no server was contacted; give the flag a value, or leave it out", "--%s is empty", name)
+	}
+
+	switch {
+	case flags.Changed("server") && strings.Trim(f.server, ", \t\r\n") == "":
+		return refuse("server")
+	case cli.GivenEmpty(p.running, "context") && f.server == "":
+		return refuse("context")
+	}
+
+	f.domain, _ = flags.GetString("domain")
+	f.apiPrefix, _ = flags.GetString("js-api-prefix")
+	for _, name := range []string{"domain", "js-domain", "js-api-prefix"} {
+		if !cli.GivenEmpty(p.running, name) || f.domain != "" || f.apiPrefix != "" {
 			continue
 		}
-
-		f := p.serverChoice()
-		if o, err := f.options(p.env); err == nil { // the connection reports an error
-			p.WarnOfEmptyFlag(name, natsdial.RedactURLs(o.URL))
+		// An empty one may mean that there is none, unless the environment or the context would replace it.
+		if o, _ := f.options(p.env); o.Domain != "" || o.APIPrefix != "" { // the connection reports an error
+			return refuse(name)
 		}
 	}
+	return nil
 }
 
 // dial connects. The caller must shut the connection down, even after an error.

@@ -16,7 +16,9 @@ import (
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nkeys"
 
+	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/testkit"
+	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -145,21 +147,29 @@ func TestAWrongPasswordAndAnOutageHaveTheirOwnHints(t *testing.T) {
 	}
 }
 
-func TestAnEmptyServerFlagWarns(t *testing.T) {
+func TestAnEmptyFlagDoesNotChooseAnotherServer(t *testing.T) {
 	url := natstest.New(t).URL()
-	shown := strings.Replace(url, "://", "://***@", 1)
-	withLogin := strings.Replace(url, "://", "://ann:secret@", 1)
-	file := writeFile(t, t.TempDir(), "context.json", fmt.Sprintf(`{"url": %q}`, withLogin))
-
-	for _, env := range []map[string]string{{"NATS_URL": withLogin}, {"NATS_CONTEXT": file}} {
-		for flag, want := range map[string]string{
-			"--server=":       "fold: warning: --server is empty, so any request goes to " + shown + "\n",
-			"--context=":      "fold: warning: --context is empty, so any request goes to " + shown + "\n",
-			"--server=" + url: "",
-		} {
-			if r := run(t, env, "bucket", "create", "b", "--json", flag); r.code != 0 || r.err != want {
-				t.Errorf("%s with %v: got code %d and %q, want 0 and %q", flag, env, r.code, r.err, want)
-			}
+	file := writeFile(t, t.TempDir(), "context.json", fmt.Sprintf(`{"url": %q}`, url))
+	wantRefused := func(env map[string]string, flag string) {
+		t.Helper()
+		name, _, _ := strings.Cut(flag, "=")
+		r := run(t, env, "bucket", "create", "b", flag)
+		if r.code != cli.ExitUsage || !strings.Contains(r.err, name+" is empty") {
+			t.Errorf("%s with %v: got code %d and %q, want a refusal", flag, env, r.code, r.err)
 		}
 	}
+
+	for _, env := range []map[string]string{{"NATS_URL": url}, {"NATS_CONTEXT": file}} {
+		wantRefused(env, "--server=")
+		wantRefused(env, "--context=")
+	}
+	for _, flag := range []string{"--domain=", "--js-domain=", "--js-api-prefix="} {
+		wantRefused(map[string]string{"NATS_URL": url, "NATS_DOMAIN": "hub"}, flag)
+	}
+	newDesk(t, url).wantStreams()
+
+	// Nothing takes the place of these.
+	succeeds(t, nil, "bucket", "create", "b", "--server="+url, "--context=", "--domain=", "--js-api-prefix=")
+	rows := writeFile(t, t.TempDir(), "rows.yaml", "Route: {tenant: t, domain: a}")
+	succeeds(t, nil, "apply", "--check", "-f", rows, "--schema", schemaFile(t, &foldtestv1.Route{}), "--server=")
 }

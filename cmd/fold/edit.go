@@ -184,7 +184,7 @@ func (w *editCommand) edited(path string) (*kv.BatchOp, error) {
 		}
 	}
 	op.Kind, op.At, op.Put.TTL = kv.BatchUpdate, w.old.Version, nextTTL(row, w.old)
-	return &op, cmp.Or(err, w.checkOwner(key, row.Message))
+	return &op, cmp.Or(err, w.checkOwner(key, row.Message), w.checkAsText(row, w.old, op))
 }
 
 func (w *editCommand) editor() string {

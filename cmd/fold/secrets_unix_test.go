@@ -396,6 +396,25 @@ func TestSecretsSurviveASchemaWithoutTheMark(t *testing.T) {
 	w.holds("login.a", `{"id":"a","note":"new","word":"[REDACTED]"}`)
 }
 
+func TestPutAndEditRefuseThePlaceholderAsText(t *testing.T) {
+	w := newSecretWorld(t)
+	put := "put Login -f " + w.dir + "/row.yaml"
+	w.file("vault.proto", strings.ReplaceAll(secretSchema, "debug_redact = true", "debug_redact = false"))
+	w.file("row.yaml", `{id: new, word: "[REDACTED]"}`)
+	w.expect(put, 1, "without debug_redact", "--force")
+	w.file("row.yaml", `{id: a, note: old, word: "[REDACTED]"}`)
+	w.expect(put, 1, "without debug_redact", "--force")
+	w.env["EDITOR"] = "cp " + w.dir + "/row.yaml"
+	w.expect("edit Login id=a", 1, "without debug_redact", "--force")
+	w.holds("login.a", `{"id":"a","note":"old","word":"`+planted+`"}`)
+
+	w.expect(put+" --force", 0)
+	w.file("row.yaml", `{id: a, note: new, word: "[REDACTED]"}`)
+	w.expect("edit Login id=a", 0)
+	w.expect(put, 0)
+	w.holds("login.a", `{"id":"a","note":"new","word":"[REDACTED]"}`)
+}
+
 func TestSecretsOfANewerSchemaLeaveTheReasonsInRows(t *testing.T) {
 	w := newSecretWorld(t)
 	marked := schemaFile(t, w.tables()[0].Codec.New())

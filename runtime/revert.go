@@ -74,8 +74,9 @@ type RevertOptions struct {
 	DryRun bool
 	// FencingToken is as in WithFencingToken.
 	FencingToken string
-	// By, if not empty, undoes only the changes whose author contains this text. A row gets the value that the writer
-	// replaced, and is left alone if someone else has written it since. By can't be combined with Purged.
+	// By, if not empty, undoes only the changes by this author. If the journal has no such author, it selects those
+	// that contain the text. A row gets the value that the writer replaced, and is left alone if someone else has
+	// written it since. By can't be combined with Purged.
 	By string
 }
 

@@ -145,7 +145,7 @@ func (p *program) revert(ctx context.Context, f *revertFlags, path string, table
 		}
 	}
 	p.warnOfKeptTTL(outliving...)
-	p.warnOfOtherAuthors(f, r)
+	p.warnOfOtherAuthors(f, h, r)
 	if f.dryRun {
 		return p.reportRevert(r, f.difference(plan, tables, len(plan.Steps))+r.text("Would write", f), plan.Err())
 	}
@@ -188,11 +188,11 @@ func (p *program) reportRevert(r *revertResult, text string, incomplete error) e
 }
 
 // warnOfOtherAuthors warns if --author looks like a selection, as it is in fold log, and the revert undoes more.
-func (p *program) warnOfOtherAuthors(f *revertFlags, r *revertResult) {
+func (p *program) warnOfOtherAuthors(f *revertFlags, h *journal.History, r *revertResult) {
 	label := strings.TrimSpace(f.author)
 	named := 0
 	for author := range r.Authors {
-		if journal.AuthorMatches(author, label) {
+		if h.AuthorMatches(author, label) {
 			named++
 		}
 	}

@@ -81,3 +81,22 @@ func TestRevertByOneWriterNamesSkippedWrites(t *testing.T) {
 	w.awaitAll(t, f)
 	holdsAll(t, w.expect(t, 0, "revert", path, "--to=3", "--by=job", "--dry-run"), "may lose another writer's change")
 }
+
+func TestByPrefersAnExactAuthor(t *testing.T) {
+	t.Parallel()
+	w := abc(t)
+	f, _, path := w.journaling(t, storeLog, t.TempDir())
+	w.putAs(t, "edge-1", "d", "bad") // revision 4
+	w.putAs(t, "edge-12", "e", "good")
+	w.awaitAll(t, f)
+
+	for by, want := range map[string]int{"edge-1": 1, "edge-12": 1, "edge-": 2} {
+		if got := w.expect(t, 0, "log", path, "--by", by); strings.Count(got, "route.t.") != want {
+			t.Errorf("log --by %s prints this, want %d changes:\n%s", by, want, got)
+		}
+	}
+	// The author counts even if the selection has none of its changes.
+	holdsAll(t, w.expect(t, 1, "revert", path, "--to=4", "-y", "--by=edge-1"), `author is "edge-1"`)
+	holdsAll(t, w.expect(t, 0, "revert", path, "--to=3", "-y", "--by=edge-1"), "Wrote 1 row")
+	holdsAll(t, w.expect(t, 0, "revert", path, "--to=3", "-y", "--by=edge-12"), "Wrote 1 row")
+}

@@ -8,17 +8,23 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// AuthorMatches reports whether text selects an author. The empty text selects all.
-func AuthorMatches(author, text string) bool { return strings.Contains(author, text) }
+// AuthorMatches reports whether text selects an author. If it is the whole label of an author anywhere in the journal,
+// it selects only that one, and otherwise all that contain it. The empty text selects all.
+func (h *History) AuthorMatches(author, text string) bool {
+	if h.authors[text] {
+		return author == text
+	}
+	return strings.Contains(author, text)
+}
 
 // lastRun returns the indexes of the first and the last of a key's changes that By selects: the writer's last one up to
 // Until, and those before it that no other writer's change interrupts. ok is false if there is none.
-func (s Selection) lastRun(changes []*Change) (first, last int, ok bool) {
+func (h *History) lastRun(s Selection, changes []*Change) (first, last int, ok bool) {
 	for i, c := range slices.Backward(changes) {
 		past := s.Until != protocol.Point{} && s.Until.Before(c.At)
 		switch {
 		case past, c.Op == kv.OpAgedOut:
-		case AuthorMatches(c.Author, s.By):
+		case h.AuthorMatches(c.Author, s.By):
 			first, last, ok = i, max(last, i), true
 		case ok:
 			return first, last, true

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -27,7 +28,7 @@ type exportFlags struct {
 	commonFlags
 	logFlags
 	store, to, publish, key, scratch string
-	nonAtomic                        bool
+	nonAtomic, incomplete            bool
 }
 
 // exported is the result of fold export.
@@ -51,6 +52,8 @@ func (p *program) exportVerb() *cobra.Command {
 		`Copy the store of a running or stopped node to a folder, an object store, or both.
 The copy is called an artifact.
 
+The command refuses a store whose first load is incomplete, since the artifact would lack rows.
+
 Exit with 4 if the object store has a newer artifact, which remains the newest.
 
 --publish also needs NATS, to tell which artifact is newer. The folder in --to is kept if publishing fails.`,
@@ -63,6 +66,7 @@ Exit with 4 if the object store has a newer artifact, which remains the newest.
 	c.Flags().StringVar(&f.store, "store", storeAuto, "the store's `kind`: auto, pebble or log")
 	c.Flags().StringVar(&f.scratch, "scratch", "", "without --to, the `folder` for the artifact until it is published (default beside the store)")
 	c.Flags().BoolVar(&f.nonAtomic, "allow-non-atomic", false, "publish to an object store without conditional writes; safe only with a single publisher")
+	c.Flags().BoolVar(&f.incomplete, "allow-incomplete", false, "export a store whose first load is incomplete")
 	f.logFlags.add(c, "`name` of the bucket whose revisions decide which artifact is newer (default the one recorded in the store)")
 	f.commonFlags.add(c, time.Hour)
 	return c
@@ -144,6 +148,9 @@ func (f *exportFlags) exportStore(ctx context.Context, env func(string) string, 
 		return m, err
 	}
 	defer func() { err = errors.Join(err, s.Close()) }()
+	if err := f.checkLoaded(s, prog); err != nil {
+		return m, err
+	}
 	if d != nil {
 		labels, err := layout.ReadLabels(s)
 		if err != nil {
@@ -156,20 +163,40 @@ func (f *exportFlags) exportStore(ctx context.Context, env func(string) string, 
 			return m, err
 		}
 	}
-	if loading, _ := layout.Loading(s); loading { // the export reports a store that can't be read
-		fmt.Fprintln(prog.to, "fold: warning: the store's first load is incomplete, so the artifact lacks rows; "+
-			"for a backup, export again once the node is live")
-	}
-	if mayBeUnloaded(s) {
-		fmt.Fprintln(prog.to, "fold: warning: the store has no rows, and may never have reached its bucket; "+
-			"unless the bucket is empty, export again once the node is live")
-	}
 	prog.step("exporting")
 	return artifact.Export(ctx, s, to, artifact.ExportOptions{})
 }
 
-// mayBeUnloaded reports whether a store shows no sign of a first load. That does not justify a refusal: an artifact
-// lacks the mark of an empty bucket, so a store that was imported from one looks the same.
+// checkLoaded refuses a store whose first load has not ended, or warns if the user allows that or it is not certain.
+func (f *exportFlags) checkLoaded(s store.Store, prog *progress) error {
+	loading, _ := layout.Loading(s) // the export reports a store that can't be read
+	unloaded := mayBeUnloaded(s)
+	incomplete := loading || unloaded && hasHadANode(s.Info().Path)
+
+	switch {
+	case incomplete && !f.incomplete:
+		const hint = "export another node, or this one once it is live; to export what it has, add --allow-incomplete"
+		return failure(hint, "the store's first load is incomplete, so the artifact would lack rows")
+	case incomplete:
+		fmt.Fprintln(prog.to, "fold: warning: the store's first load is incomplete, so the artifact lacks rows")
+	case unloaded:
+		fmt.Fprintln(prog.to, "fold: warning: the store has no rows, and may never have reached its bucket; "+
+			"unless the bucket is empty, export again once the node is live")
+	}
+	return nil
+}
+
+// hasHadANode reports whether a store's directory has a file that a node creates, and an import does not.
+func hasHadANode(dir string) bool {
+	exists := func(name string) bool {
+		_, err := os.Lstat(filepath.Join(dir, name))
+		return err == nil
+	}
+	return slices.ContainsFunc([]string{layout.SocketFile, layout.StartingFile, layout.BallastFile}, exists)
+}
+
+// mayBeUnloaded reports whether a store shows no sign of a first load. An artifact lacks the mark of an empty bucket,
+// so a store that was imported from one looks the same until a node has run on it.
 func mayBeUnloaded(s store.Store) bool {
 	hasRows, err := store.HasAny(s, store.SpaceData) // the export reports a store that can't be read
 	return s.Cursor().IsNone() && err == nil && !hasRows && !layout.WasEmpty(s, nil)

@@ -1,16 +1,20 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/testkit"
+	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
+	"github.com/typedfold/fold/internal/testkit/nodetest"
 	"github.com/typedfold/fold/internal/testkit/s3test"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -77,17 +81,55 @@ func TestAnotherFoldsKey(t *testing.T) {
 	}
 }
 
-func TestAnExportOfAHalfLoadedStoreWarns(t *testing.T) {
+// wantIncomplete checks that a store is exported only with --allow-incomplete.
+func wantIncomplete(t *testing.T, path string) {
+	t.Helper()
+	to := filepath.Join(t.TempDir(), "a")
+	r := run(t, nil, "export", path, "--to", to)
+	holdsAll(t, r.err, "first load is incomplete", "--allow-incomplete")
+	if r.code != cli.ExitFailed || isArtifact(to) {
+		t.Fatalf("got code %d, and an artifact: %t; want a refusal", r.code, isArtifact(to))
+	}
+
+	r = run(t, nil, "export", path, "--to", to, "--allow-incomplete")
+	holdsAll(t, r.err, "warning", "first load is incomplete")
+	if r.code != cli.ExitOK {
+		t.Errorf("with the flag: got code %d, want success", r.code)
+	}
+}
+
+func TestAnExportOfAHalfLoadedStoreIsRefused(t *testing.T) {
 	path, _ := abc(t).fold(t, storePebble)
-	const warning = "first load is incomplete"
-	export := func() string { return run(t, nil, "export", path, "--to", filepath.Join(t.TempDir(), "a")).err }
-	if said := export(); strings.Contains(said, warning) {
-		t.Errorf("of a whole store: %s", said)
+	if r := run(t, nil, "export", path, "--to", filepath.Join(t.TempDir(), "a")); r.code != cli.ExitOK || r.err != "" {
+		t.Errorf("of a whole store: got code %d and %q", r.code, r.err)
 	}
 	s := testkit.Value(openWritable(path, storePebble))
-	loading := store.Batch{Ops: []store.Op{{Key: store.MetaKey(layout.MetaLoading), Value: []byte{1}}}}
+	loading := store.Batch{Ops: []store.Op{{Key: store.MetaKey(layout.MetaLoading), Value: []byte("9")}}}
 	testkit.Must(t, errors.Join(s.Apply(t.Context(), &loading, s.Cursor()), s.Close()))
-	holdsAll(t, export(), warning)
+	wantIncomplete(t, path)
+}
+
+func TestAnExportOfANodeThatHasNeverReachedItsBucketIsRefused(t *testing.T) {
+	t.Parallel()
+	srv, path := natstest.New(t), t.TempDir()
+	nc := nodetest.Connect(t, srv)
+	srv.Stop()
+	ctx, cancel := context.WithCancel(testkit.Context(t))
+	stopped := make(chan struct{})
+	go func() {
+		defer close(stopped)
+		_, _ = fold.Open(ctx, nc, path, ft.Test, nodetest.Log(t)) // it waits until ctx ends
+	}()
+	defer func() { cancel(); <-stopped }()
+	testkit.Retry(t, func() error {
+		_, err := os.Stat(filepath.Join(path, layout.SocketFile))
+		return err
+	})
+
+	wantIncomplete(t, path)
+	cancel()
+	<-stopped
+	wantIncomplete(t, path)
 }
 
 func TestAnExportOfAStoreThatHasNeverLoadedWarns(t *testing.T) {

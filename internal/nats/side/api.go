@@ -145,3 +145,23 @@ func replicated(info *jetstream.StreamInfo) bool {
 	}
 	return c.Leader != "" && len(c.Replicas)+1 == max(info.Config.Replicas, 1)
 }
+
+// replicatedBeside is replicated, but does not wait for a server that the data bucket has not heard from lately. A
+// cluster takes minutes to mark a server that was killed as offline. data may be nil.
+func replicatedBeside(data *jetstream.StreamInfo) func(*jetstream.StreamInfo) bool {
+	if data == nil || data.Cluster == nil {
+		return replicated
+	}
+	silent := map[string]bool{}
+	for _, r := range data.Cluster.Replicas {
+		silent[r.Name] = !r.Current && (r.Active == 0 || r.Active > createWait)
+	}
+	return func(info *jetstream.StreamInfo) bool {
+		if info.Cluster != nil {
+			for _, r := range info.Cluster.Replicas {
+				r.Offline = r.Offline || silent[r.Name]
+			}
+		}
+		return replicated(info)
+	}
+}

@@ -67,7 +67,7 @@ func (s *Set) createFiles(ctx context.Context, data *jetstream.StreamInfo, size 
 	}
 	for {
 		c.MaxBytes = min(c.MaxBytes, max(size, leastStore))
-		found, err := s.create(ctx, Files, &c)
+		found, err := s.create(ctx, Files, &c, data)
 		switch limit := limitOf(err); {
 		case hasCode(err, codeLimitRequired) && c.MaxBytes < 0:
 			c.MaxBytes = max(data.Config.MaxBytes, smallStore)

@@ -49,7 +49,7 @@ func (s *Set) recreate(ctx context.Context, k Kind) error {
 	ctx = context.WithoutCancel(ctx) // from here on, only this process may have the contents
 	create := func(c *jetstream.StreamConfig) error {
 		return insist(ctx, func() error {
-			_, err := s.create(ctx, k, c)
+			_, err := s.create(ctx, k, c, nil)
 			return err
 		})
 	}

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/typedfold/fold/internal/follow/follower"
+	"github.com/typedfold/fold/internal/kv/bucket"
 	"github.com/typedfold/fold/internal/row/index"
 	"github.com/typedfold/fold/internal/row/migrate"
 	"github.com/typedfold/fold/internal/row/resident"
@@ -180,6 +181,7 @@ func (b *Builder) Start(ctx context.Context) (*Fold, error) {
 	if c := capability.OfBucket(b.bucket).Recreatable; c != nil { // before anything calls MustExist
 		b.createBucket = c.Creator()
 	}
+	bucket.NoteStart(ctx, b.bucket)
 	b.warnOfWrappers()
 	if b.o.KeepRetrying {
 		return b.startRecovering(ctx)

@@ -57,6 +57,9 @@ type BucketConfig struct {
 	// Replicas is the number of replicas, from 1 to 5. The default is 3 on a cluster of 2.12.1 or later whose account
 	// has no storage limit, and otherwise 1. On a cluster, that logs a warning to the logger of fold.Open, or else to
 	// slog.Default().
+	//
+	// If the cluster has too few servers for the default, creating the bucket waits up to 15 s for more. It then fails
+	// if a server is known to be down, and otherwise takes one replica.
 	Replicas  int
 	Placement *jetstream.Placement
 	// Compression enables S2 compression on the server.

@@ -128,6 +128,9 @@ func (b *Bucket) update(ctx context.Context, changes map[string]any) error {
 	if err := b.checkKnown(ctx, changes); err != nil {
 		return err
 	}
+	if err := b.endFallback(ctx, changes); err != nil {
+		return err
+	}
 	api := side.API{Request: b.request, HasCode: hasCode}
 	if err := api.UpdateStream(ctx, b.stream, changes); err != nil {
 		return err

@@ -51,6 +51,7 @@ func (b *Bucket) Check(ctx context.Context, want Wanted) (*Report, error) {
 		r.add(b.replicaVersionFindings(info)...)
 		r.add(b.sideUseFindings(info)...)
 		r.add(b.guardFence(ctx, b.wantedFindings(info, want), settings, want.Settings)...)
+		r.add(b.fallbackFindings(info, want.Settings)...)
 		r.add(b.dataFindings(ctx, info)...)
 		r.add(b.valueSizeFindings(info)...)
 		absent = b.checkSides(ctx, r, b.checkMirror(ctx, r, info, want), want)

@@ -88,7 +88,8 @@ func (r *Report) recordCreation(created []string, kinds []side.Kind) {
 	}
 	r.OK = !slices.ContainsFunc(r.Findings, func(f Finding) bool {
 		fails := f.Level == Problem || f.Level == Unchecked && f.Topic != "origin"
-		return fails && slices.Contains(wanted, f.Subject) && f.Topic != "servers" && f.Topic != "full"
+		isOfSettings := f.Topic != "servers" && f.Topic != "full" && f.Topic != fallbackTopic
+		return fails && slices.Contains(wanted, f.Subject) && isOfSettings
 	})
 }
 
@@ -264,6 +265,10 @@ func (b *Bucket) createData(ctx context.Context, c *config, want Settings) (err 
 			hint = "give a size limit, such as --max-bytes 10MB"
 		}
 	}
+	if errors.As(err, new(*jsapi.ServerDownError)) { // so is this one's
+		hint = "start that server, and run the command again; or, for a bucket that is unavailable " +
+			"while its only server is down, add --replicas 1"
+	}
 	return &hinted{err, hint}
 }
 
@@ -281,12 +286,15 @@ func (b *Bucket) createMirror(ctx context.Context, c config, want Settings) erro
 		return &info, b.request(ctx, "INFO", nil, &info)
 	}
 
-	first := c
-	if want["replicas"] == "" && jsapi.SuitsReplicas(b.js.Conn(), c.Storage, account) {
-		first.Replicas = jsapi.SafeReplicas
+	refusal := func(err error) *jetstream.APIError {
+		e, _ := errors.AsType[*jetstream.APIError](err)
+		return e
 	}
-	err := create(first)
-	if errors.As(err, new(*jetstream.APIError)) && first.Replicas != c.Replicas { // one may be possible
+
+	var err error
+	if nc := b.js.Conn(); want["replicas"] == "" && jsapi.SuitsReplicas(nc, c.Storage, account) {
+		err = jsapi.Creation{Conn: nc, Prefix: jsapi.Prefix(b.js), Create: create, Refusal: refusal}.Run(ctx, c)
+	} else {
 		err = create(c)
 	}
 	if err != nil {

@@ -172,7 +172,7 @@ func (b *Bucket) featureFindings(info *jetstream.StreamInfo) (all []Finding) {
 	if c.Mirror != nil {
 		return nil
 	}
-	if b.canReplicate(info) {
+	if b.canReplicate(info) && !isFallback(info) {
 		note("availability", "to survive the loss of a server", "--replicas 3", "is on only one server of its cluster")
 	}
 	if discardsOld(c) {

@@ -220,7 +220,7 @@ func TestExportLeavesTheStore(t *testing.T) {
 		if err := s.Close(); err != nil {
 			t.Fatal(err)
 		}
-		if r := run(t, nil, "export", dir, "--to", to); r.code != cli.ExitOK {
+		if r := run(t, nil, "export", dir, "--to", to, "--allow-incomplete"); r.code != cli.ExitOK {
 			t.Errorf("code %d, %s", r.code, r.err)
 		}
 		info, err := os.Stat(filepath.Join(dir, "ballast"))

@@ -27,6 +27,8 @@ type Bucket struct {
 	// tries and gaveUp are as in jsapi.Client.
 	tries  int
 	gaveUp *atomic.Bool
+	// hasWaited is true once Create has waited in vain for a replica of a new bucket.
+	hasWaited bool
 }
 
 // Of returns a bucket, without contacting the server.

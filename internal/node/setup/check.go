@@ -233,7 +233,7 @@ func (b *Bucket) unheardFindings(ctx context.Context, info *jetstream.StreamInfo
 		names = unheard(info)
 		return len(names) == 0
 	}
-	if b.await(ctx, "the replicas to answer", haveAnswered) == nil {
+	if !b.hasWaited && b.await(ctx, "the replicas to answer", haveAnswered) == nil {
 		return nil
 	}
 

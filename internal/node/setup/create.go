@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
@@ -227,18 +228,58 @@ func (b *Bucket) carryOut(ctx context.Context, p *plan, want Wanted) (created []
 		}
 		created = append(created, b.stream)
 	}
+	var early map[side.Kind]error
+	if len(p.missing) > 1 && b.lacksAReplica(ctx) {
+		b.hasWaited = p.isNew && p.data.Mirror == nil
+		early = b.createTogether(ctx, p)
+	}
 	for _, k := range want.Kinds {
 		switch home := b.home(k, p.root); {
 		case slices.Contains(p.missing, k):
-			if err := home.createSide(ctx, k); err != nil {
-				return created, err
+			failed, tried := early[k]
+			if !tried && err != nil {
+				continue
+			} else if !tried {
+				failed = home.createSide(ctx, k)
 			}
-			created = append(created, k.Stream(home.name))
-		case p.isNew && home == b: // it is left from an earlier bucket of this name
+			if failed == nil {
+				created = append(created, k.Stream(home.name))
+			}
+			err = cmp.Or(err, failed)
+		case err == nil && p.isNew && home == b: // it is left from an earlier bucket of this name
 			_ = b.sides().Maintain(ctx, k) // the check afterwards reports what is still wrong
 		}
 	}
-	return created, nil
+	return created, err
+}
+
+// lacksAReplica reports whether one of the bucket's servers is down or behind.
+func (b *Bucket) lacksAReplica(ctx context.Context) bool {
+	info, _ := b.info(ctx) // creating a side bucket reports the error
+	isMissing := func(r *jetstream.PeerInfo) bool { return !r.Current }
+	return info != nil && info.Cluster != nil && slices.ContainsFunc(info.Cluster.Replicas, isMissing)
+}
+
+// createTogether creates missing side buckets at once, and returns their results. A cluster may choose a dead server to
+// lead a new stream, and each such stream then waits for an election. It leaves out the object store, whose size
+// depends on what the others have reserved.
+func (b *Bucket) createTogether(ctx context.Context, p *plan) map[side.Kind]error {
+	results := map[side.Kind]error{}
+	var mu sync.Mutex
+	var creating sync.WaitGroup
+	for _, k := range p.missing {
+		if k == side.Files {
+			continue
+		}
+		creating.Go(func() {
+			err := b.home(k, p.root).createSide(ctx, k)
+			mu.Lock()
+			defer mu.Unlock()
+			results[k] = err
+		})
+	}
+	creating.Wait()
+	return results
 }
 
 func (b *Bucket) createSide(ctx context.Context, k side.Kind) error {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/typedfold/fold/internal/follow/core"
 	"github.com/typedfold/fold/internal/follow/follower"
+	"github.com/typedfold/fold/internal/kv/bucket"
 	"github.com/typedfold/fold/internal/row/index"
 	"github.com/typedfold/fold/internal/row/migrate"
 	"github.com/typedfold/fold/internal/row/resident"
@@ -185,6 +186,7 @@ func (b *Builder) Start(ctx context.Context) (*Fold, error) {
 	if c := capability.OfBucket(b.bucket).Recreatable; c != nil { // before anything calls MustExist
 		b.createBucket = c.Creator()
 	}
+	bucket.NoteStart(ctx, b.bucket)
 	b.warnOfWrappers()
 	if b.o.KeepRetrying {
 		return b.startRecovering(ctx)

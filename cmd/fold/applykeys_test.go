@@ -64,6 +64,8 @@ func TestYAMLTimesInRowsAndKeys(t *testing.T) {
 		"2027-03-28 02:30:00+00:00":   "2027-03-28T02:30:00Z",
 		"2027-3-8  2:30:00.25 -5":     "2027-03-08T07:30:00.250Z",
 		"2027-03-28t12:30:00+05:30":   "2027-03-28T07:00:00Z",
+		"2027-03-27T12:30:00+0100":    "2027-03-27T11:30:00Z",
+		"2027-03-26 12:30:00 -0330":   "2027-03-26T16:00:00Z",
 		"2027-03-29 02:30:00.00000 Z": "2027-03-29T02:30:00Z",
 	} {
 		apply(cli.ExitOK, text)
@@ -72,5 +74,23 @@ func TestYAMLTimesInRowsAndKeys(t *testing.T) {
 
 	for _, text := range []string{"2027-03-28 02:30:00", "2027-03-28", "2027-02-30 02:30:00Z"} {
 		holdsAll(t, apply(cli.ExitFailed, text), "with a time zone")
+	}
+}
+
+func TestAProtoFileMayHaveAnyByteInAComment(t *testing.T) {
+	const other = "syntax = 'proto3'; package other; message Other {}"
+	const table = `syntax = "proto3"; package shop; import "fold/v1/options.proto"; import "imported.proto";
+option (fold.v1.file) = {bucket: "shop"};
+message Item { option (fold.v1.table) = {key: "item.{id}"}; string id = 1; other.Other other = 2; }`
+	const latin1 = "// \xa9 its authors\n"
+	utf16 := "\xff\xfe" + strings.Join(strings.Split(table, ""), "\x00") + "\x00"
+
+	for _, text := range []string{latin1 + table, "\xef\xbb\xbf" + table, utf16} {
+		dir := t.TempDir()
+		writeFile(t, dir, "shop.proto", text)
+		writeFile(t, dir, "imported.proto", latin1+other)
+		writeFile(t, dir, "unrelated.proto", latin1)
+		writeFile(t, dir, "damaged.proto", "\xff\xfe\x00")
+		succeeds(t, nil, "apply", "--check", "-f", writeFile(t, dir, "rows.yaml", "Item: {id: a}"), "--schema", dir)
 	}
 }

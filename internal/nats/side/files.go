@@ -66,7 +66,7 @@ func (s *Set) createFiles(ctx context.Context, data *jetstream.StreamInfo) (Foun
 		return Found{}, err
 	}
 	for {
-		found, err := s.create(ctx, Files, &c)
+		found, err := s.create(ctx, Files, &c, data)
 		switch limit := limitOf(err); {
 		case hasCode(err, codeLimitRequired) && c.MaxBytes < 0:
 			c.MaxBytes = max(data.Config.MaxBytes, smallStore)

@@ -27,6 +27,8 @@ type Bucket struct {
 	// tries and gaveUp are as in jsapi.Client.
 	tries  int
 	gaveUp *atomic.Bool
+	// hasWaited is true once Create has waited in vain for a replica of a new bucket.
+	hasWaited bool
 }
 
 // Of returns a bucket, without contacting the server.
@@ -126,6 +128,9 @@ func (b *Bucket) String() string {
 // have its contents.
 func (b *Bucket) update(ctx context.Context, changes map[string]any) error {
 	if err := b.checkKnown(ctx, changes); err != nil {
+		return err
+	}
+	if err := b.endFallback(ctx, changes); err != nil {
 		return err
 	}
 	api := side.API{Request: b.request, HasCode: hasCode}

@@ -50,7 +50,8 @@ func (b *Bucket) Check(ctx context.Context, want Wanted) (*Report, error) {
 		settings = &info.Config
 		r.add(b.replicaVersionFindings(info)...)
 		r.add(b.sideUseFindings(info)...)
-		r.add(b.wantedFindings(info, want)...)
+		r.add(b.guardFence(ctx, b.wantedFindings(info, want), settings, want.Settings)...)
+		r.add(b.fallbackFindings(info, want.Settings)...)
 		r.add(b.dataFindings(ctx, info)...)
 		r.add(b.valueSizeFindings(info)...)
 		absent = b.checkSides(ctx, r, b.checkMirror(ctx, r, info, want), want)
@@ -233,7 +234,7 @@ func (b *Bucket) unheardFindings(ctx context.Context, info *jetstream.StreamInfo
 		names = unheard(info)
 		return len(names) == 0
 	}
-	if b.await(ctx, "the replicas to answer", haveAnswered) == nil {
+	if !b.hasWaited && b.await(ctx, "the replicas to answer", haveAnswered) == nil {
 		return nil
 	}
 

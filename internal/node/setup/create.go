@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
@@ -88,7 +89,8 @@ func (r *Report) recordCreation(created []string, kinds []side.Kind) {
 	}
 	r.OK = !slices.ContainsFunc(r.Findings, func(f Finding) bool {
 		fails := f.Level == Problem || f.Level == Unchecked && f.Topic != "origin"
-		return fails && slices.Contains(wanted, f.Subject) && f.Topic != "servers" && f.Topic != "full"
+		isOfSettings := f.Topic != "servers" && f.Topic != "full" && f.Topic != fallbackTopic
+		return fails && slices.Contains(wanted, f.Subject) && isOfSettings
 	})
 }
 
@@ -226,18 +228,58 @@ func (b *Bucket) carryOut(ctx context.Context, p *plan, want Wanted) (created []
 		}
 		created = append(created, b.stream)
 	}
+	var early map[side.Kind]error
+	if len(p.missing) > 1 && b.lacksAReplica(ctx) {
+		b.hasWaited = p.isNew && p.data.Mirror == nil
+		early = b.createTogether(ctx, p)
+	}
 	for _, k := range want.Kinds {
 		switch home := b.home(k, p.root); {
 		case slices.Contains(p.missing, k):
-			if err := home.createSide(ctx, k); err != nil {
-				return created, err
+			failed, tried := early[k]
+			if !tried && err != nil {
+				continue
+			} else if !tried {
+				failed = home.createSide(ctx, k)
 			}
-			created = append(created, k.Stream(home.name))
-		case p.isNew && home == b: // it is left from an earlier bucket of this name
+			if failed == nil {
+				created = append(created, k.Stream(home.name))
+			}
+			err = cmp.Or(err, failed)
+		case err == nil && p.isNew && home == b: // it is left from an earlier bucket of this name
 			_ = b.sides().Maintain(ctx, k) // the check afterwards reports what is still wrong
 		}
 	}
-	return created, nil
+	return created, err
+}
+
+// lacksAReplica reports whether one of the bucket's servers is down or behind.
+func (b *Bucket) lacksAReplica(ctx context.Context) bool {
+	info, _ := b.info(ctx) // creating a side bucket reports the error
+	isMissing := func(r *jetstream.PeerInfo) bool { return !r.Current }
+	return info != nil && info.Cluster != nil && slices.ContainsFunc(info.Cluster.Replicas, isMissing)
+}
+
+// createTogether creates missing side buckets at once, and returns their results. A cluster may choose a dead server to
+// lead a new stream, and each such stream then waits for an election. It leaves out the object store, whose size
+// depends on what the others have reserved.
+func (b *Bucket) createTogether(ctx context.Context, p *plan) map[side.Kind]error {
+	results := map[side.Kind]error{}
+	var mu sync.Mutex
+	var creating sync.WaitGroup
+	for _, k := range p.missing {
+		if k == side.Files {
+			continue
+		}
+		creating.Go(func() {
+			err := b.home(k, p.root).createSide(ctx, k)
+			mu.Lock()
+			defer mu.Unlock()
+			results[k] = err
+		})
+	}
+	creating.Wait()
+	return results
 }
 
 func (b *Bucket) createSide(ctx context.Context, k side.Kind) error {
@@ -264,6 +306,10 @@ func (b *Bucket) createData(ctx context.Context, c *config, want Settings) (err 
 			hint = "give a size limit, such as --max-bytes 10MB"
 		}
 	}
+	if errors.As(err, new(*jsapi.ServerDownError)) { // so is this one's
+		hint = "start that server, and run the command again; or, for a bucket that is unavailable " +
+			"while its only server is down, add --replicas 1"
+	}
 	return &hinted{err, hint}
 }
 
@@ -281,12 +327,15 @@ func (b *Bucket) createMirror(ctx context.Context, c config, want Settings) erro
 		return &info, b.request(ctx, "INFO", nil, &info)
 	}
 
-	first := c
-	if want["replicas"] == "" && jsapi.SuitsReplicas(b.js.Conn(), c.Storage, account) {
-		first.Replicas = jsapi.SafeReplicas
+	refusal := func(err error) *jetstream.APIError {
+		e, _ := errors.AsType[*jetstream.APIError](err)
+		return e
 	}
-	err := create(first)
-	if errors.As(err, new(*jetstream.APIError)) && first.Replicas != c.Replicas { // one may be possible
+
+	var err error
+	if nc := b.js.Conn(); want["replicas"] == "" && jsapi.SuitsReplicas(nc, c.Storage, account) {
+		err = jsapi.Creation{Conn: nc, Prefix: jsapi.Prefix(b.js), Create: create, Refusal: refusal}.Run(ctx, c)
+	} else {
 		err = create(c)
 	}
 	if err != nil {

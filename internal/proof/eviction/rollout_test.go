@@ -81,8 +81,8 @@ type rollout struct {
 
 	pods     []*pod
 	podCount int
-	// followed has the areas that any ready node has ever had.
-	followed []string
+	// served has the kind of each node that has ever been ready.
+	served []podKind
 	// outage is the harm to nodes that start now.
 	outage harm
 

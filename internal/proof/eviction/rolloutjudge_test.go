@@ -132,7 +132,7 @@ func (r *rollout) admit(p *pod) {
 	if slices.ContainsFunc(p.awaits, p.follows) {
 		r.met["of those, after a marker"]++
 	}
-	r.followed = append(r.followed, p.areas...)
+	r.served = append(r.served, p.podKind)
 
 	for _, key := range r.ledger.keys {
 		for _, v := range r.ledger.since(key, p.base) {
@@ -185,6 +185,10 @@ func (r *rollout) judgeRows(p *pod) {
 		}
 	}
 
+	if isRight && p.isWrong {
+		r.met["nodes whose wrong rows were corrected"]++
+	}
+	p.isWrong = !isRight
 	if isRight && isSteady && !p.doubts() {
 		clear(p.blind)
 	}
@@ -219,11 +223,17 @@ func (r *rollout) mustBeHealed(p *pod, area string) bool {
 // mustStart reports whether a new store can get all its rows, from peers that have been well since that time.
 func (r *rollout) mustStart(p *pod, since time.Time) bool {
 	for _, area := range p.areas {
+		hasFollowed := func(k podKind) bool { return k.follows(area) }
+		hasHadTable := func(k podKind) bool { return k.follows(area) && !k.isScoped() }
+		mayHaveMarker := r.keepsRows && slices.ContainsFunc(r.served, hasFollowed)
+		// A marker for a whole table may stand for rows outside all scopes.
+		needsTable := !p.isScoped() && slices.ContainsFunc(r.served, hasHadTable)
+
 		hasRows := func(peer *pod) bool {
 			lacks := func(v *version) bool { return peer.rows[v.key] != v.stamp }
-			return !peer.unfilled || !slices.ContainsFunc(r.ledger.marked(area), lacks)
+			isFilled := !peer.unfilled || !slices.ContainsFunc(r.ledger.marked(area), lacks)
+			return isFilled && !(needsTable && peer.isScoped())
 		}
-		mayHaveMarker := r.keepsRows && slices.Contains(r.followed, area)
 		if mayHaveMarker && !slices.ContainsFunc(r.suppliers(p, area, since), hasRows) {
 			return false
 		}

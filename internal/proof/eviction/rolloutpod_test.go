@@ -45,9 +45,10 @@ type pod struct {
 	// lastDoubt is when the node last reported a doubt.
 	lastDoubt time.Time
 
-	// status, isReady and rows are from the last look. rows has the stamp of each key.
+	// These are from the last look. rows has the stamp of each key.
 	status  fold.Status
 	isReady bool
+	isWrong bool
 	rows    map[string]string
 }
 

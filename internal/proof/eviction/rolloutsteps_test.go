@@ -22,12 +22,16 @@ func (r *rollout) play() {
 		r.awaitStarts()
 	}
 
-	r.note("the fleet settles")
-	r.pass(pollTime)
-	isWell := func() bool { return !slices.ContainsFunc(r.pods, r.mayStillHeal) }
-	r.until(recoveryTime+fillTime, isWell)
+	r.settle()
 	r.writeKeptRows()
 	r.met["virtual minutes"] += int(time.Since(r.began).Minutes())
+}
+
+// settle gives the nodes the time in which they must heal.
+func (r *rollout) settle() {
+	r.note("the fleet settles")
+	r.pass(pollTime)
+	r.until(recoveryTime+fillTime, func() bool { return !slices.ContainsFunc(r.pods, r.mayStillHeal) })
 }
 
 // mayStillHeal reports whether waiting can change the verdict on a node.
@@ -44,6 +48,10 @@ func (r *rollout) take(s plotStep) {
 		r.changeLimit(s.move)
 	case disturb:
 		r.strike(s.fault, slices.Clone(r.pods))
+		r.awaitStarts()
+		if s.fault.victims == onePeer && !r.dice.oneIn(4) { // otherwise the next rollout begins beside its doubt
+			r.settle()
+		}
 	default:
 		r.replace(s)
 	}

@@ -1,0 +1,198 @@
+package healing
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"github.com/typedfold/fold"
+	"github.com/typedfold/fold/internal/follow/core"
+	"github.com/typedfold/fold/internal/follow/kept"
+	"github.com/typedfold/fold/internal/node/heal"
+	"github.com/typedfold/fold/internal/testkit"
+	lifev1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/life/v1"
+	"github.com/typedfold/fold/internal/testkit/foldtest/gen/life/v1/lifev1fold"
+	"github.com/typedfold/fold/internal/testkit/foldtest/gen/recipes/v1/recipesv1fold"
+	runtime "github.com/typedfold/fold/runtime"
+)
+
+// This file tests a fleet of several services or releases, and what a repair leaves. The sleeps are on virtual time.
+
+func TestTheJournalSurvivesARepairFromAPeer(t *testing.T) {
+	for name, hasPeer := range map[string]bool{"beside a peer": true, "alone": false} {
+		t.Run(name, func(t *testing.T) {
+			withPlainFleet(t, "", func(f *plainFleet, first *itemDB) {
+				dir := f.TempDir()
+				db := f.open(dir)
+				good := testkit.Value(db.Tables.Item.Put(f.ctx, &lifev1.Item{Group: "a", Id: "0", Stamp: "good"}))
+				testkit.Value(db.Tables.Item.Put(f.ctx, &lifev1.Item{Group: "a", Id: "0", Stamp: "spoilt"}))
+				testkit.Must(f.T, db.Tables.Item.Delete(f.ctx, itemKey("a", 1)))
+				testkit.Must(f.T, db.Close())
+
+				f.put(first, "missed", 1, "")
+				f.age()
+				f.put(first, "later", 1, "")
+				if !hasPeer {
+					testkit.Must(f.T, first.Close())
+				}
+				db = f.open(dir)
+				testkit.Must(f.T, db.Sync(f.ctx))
+				f.wantServed(db, "missed", hasPeer)
+
+				// A dry run, since a node that is alone writes over no unconfirmed row.
+				back := fold.RevertOptions{ToRevision: runtime.Seq(good.Seq()), DryRun: !hasPeer}
+				reverted, err := db.Tables.Item.Revert(f.ctx, lifev1fold.ItemByGroup("a"), back)
+				want := []lifev1fold.ItemKey{itemKey("a", 0), itemKey("a", 1)}
+				if !slices.Equal(reverted.Restored, want) || err != nil {
+					f.Errorf("Revert returns %+v and %v, want it to restore %v", reverted, err, want)
+				}
+			})
+		})
+	}
+}
+
+// The other service drops the rows of one of its tables, so it gets each question besides the node that has the items.
+func TestANodeOfAnotherServiceDeniesNoEvictedRow(t *testing.T) {
+	otherService := runtime.NewSchema("recipes", func(b *runtime.Binder) struct{} {
+		runtime.BindTable(b, recipesv1fold.NoteDesc)
+		runtime.BindTable(b, recipesv1fold.RouteDesc)
+		return struct{}{}
+	})
+	withPlainFleet(t, "", func(f *plainFleet, first *itemDB) {
+		other := openIn(f, f.TempDir(), otherService, onEdge)
+		f.age()
+		log := testkit.Value(core.Follower(other.Fold).Log().Info(f.ctx))
+		ask := heal.AskNodes(f.js.Conn(), log, []string{"item.{group}.{id}"})
+		questions := []kept.Question{{Prefix: "item.a."}, {Keys: []string{"item.a.0", "item.a.1", "item.a.2"}}}
+		wantTold := func(who string) {
+			for _, q := range questions {
+				q.Old = kept.SurelyEvicted(log)
+				if answer, err := ask(f.ctx, &q); len(answer.Rows) != 3 || err != nil {
+					f.Fatalf("%s: the answer to %+v has %d rows and the error %v, want 3 and none",
+						who, q, len(answer.Rows), err)
+				}
+			}
+		}
+
+		wantTold("both services")
+		testkit.Must(f.T, first.Close())
+		wantTold("only the other service")
+		f.begin(f.TempDir()).wantReleased(3)
+	})
+}
+
+// oldPeer answers like a node of release 987aa549. It spells that protocol out, so that no change of ours can alter it.
+type oldPeer struct {
+	// queue is the same for the nodes that drop the same tables.
+	queue string
+	// rows are sorted by their keys.
+	rows       []oldRow
+	incomplete bool
+	delay      time.Duration
+}
+
+type oldRow struct {
+	Key      string `json:"key"`
+	Value    []byte `json:"value,omitempty"`
+	Revision uint64 `json:"revision,string"`
+	UnixNano int64  `json:"unix_nano,string"`
+}
+
+type oldQuestion struct {
+	UpTo   uint64   `json:"up_to,string"`
+	Keys   []string `json:"keys"`
+	Prefix string   `json:"prefix"`
+	After  string   `json:"after"`
+}
+
+type oldAnswer struct {
+	Rows       []oldRow `json:"rows,omitempty"`
+	Last       string   `json:"last,omitempty"`
+	Incomplete bool     `json:"incomplete,omitempty"`
+}
+
+// answer ends a page after two rows.
+func (p oldPeer) answer(q oldQuestion) oldAnswer {
+	a := oldAnswer{Incomplete: p.incomplete}
+	for _, row := range p.rows {
+		isUnderPrefix := len(q.Keys) == 0 && strings.HasPrefix(row.Key, q.Prefix) && row.Key > q.After
+		if row.Revision <= q.UpTo && (isUnderPrefix || slices.Contains(q.Keys, row.Key)) {
+			if a.Rows = append(a.Rows, row); len(a.Rows) == 2 {
+				a.Last = row.Key
+				break
+			}
+		}
+	}
+	return a
+}
+
+// runOldPeer makes the peer answer until the test ends. It sends each answer in two parts, which have no numbers.
+func (f *plainFleet) runOldPeer(p oldPeer) {
+	nc := f.connect()
+	handle := func(m *nats.Msg) {
+		var q oldQuestion
+		if err := json.Unmarshal(m.Data, &q); err != nil || !strings.HasPrefix(m.Reply, "_FOLD.edge.exporting.") {
+			f.Errorf("got the question %s (%v) for %s, want one that the release answers", m.Data, err, m.Reply)
+			return
+		}
+		time.Sleep(p.delay)
+		text := testkit.Value(json.Marshal(p.answer(q)))
+		first := nats.Header{"Fold-Sender": {p.queue}}
+		last := nats.Header{"Fold-Sender": {p.queue}, "Fold-Last": {"true"}}
+		_ = nc.PublishMsg(&nats.Msg{Subject: m.Reply, Header: first, Data: text[:len(text)/2]}) // the test may be over
+		_ = nc.PublishMsg(&nats.Msg{Subject: m.Reply, Header: last, Data: text[len(text)/2:]})
+	}
+
+	groups := []string{"rows-any"}
+	if !p.incomplete {
+		groups = append(groups, "rows-0")
+	}
+	created := testkit.Value(f.js.Stream(f.ctx, "KV_edge")).CachedInfo().Created.UnixNano()
+	for _, group := range groups {
+		testkit.Value(nc.QueueSubscribe(fmt.Sprintf("_FOLD.edge.export.edge_%d_%s", created, group), p.queue, handle))
+	}
+	testkit.Must(f.T, nc.Flush())
+}
+
+// testOldPeers starts a new node beside a peer that has the evicted rows, and others that answer that they have none.
+func testOldPeers(t *testing.T, peer oldPeer, others ...oldPeer) {
+	withPlainFleet(t, "", func(f *plainFleet, first *itemDB) {
+		f.put(first, "b", 2, "")
+		testkit.Must(f.T, first.Close())
+		bucket := testkit.Value(f.js.KeyValue(f.ctx, "edge"))
+		for _, key := range []string{"item.a.0", "item.a.1", "item.a.2", "item.b.0", "item.b.1"} {
+			e := testkit.Value(bucket.Get(f.ctx, key))
+			peer.rows = append(peer.rows, oldRow{key, e.Value(), e.Revision(), e.Created().UnixNano()})
+		}
+		f.age()
+		for _, p := range append(others, peer) {
+			f.runOldPeer(p)
+		}
+
+		db := f.begin(f.TempDir()).wantReleased(5)
+		row, _, err := db.Tables.Item.GetRow(f.ctx, itemKey("b", 1))
+		if row.Value.GetStamp() != "old" || row.Rev.Seq() != 5 || err != nil {
+			f.Errorf("got the row %v at revision %d (%v), want the stamp old at 5", row.Value, row.Rev.Seq(), err)
+		}
+		if owed := db.Status().Owed; (owed != "") != peer.incomplete {
+			f.Errorf("the pending audit is %q, want one: %t", owed, peer.incomplete)
+		}
+	})
+}
+
+func TestANewNodeGetsTheRowsFromThePreviousRelease(t *testing.T) {
+	const late = 100 * time.Millisecond
+	for name, peers := range map[string][]oldPeer{
+		"alone":                       {{queue: "edge"}},
+		"with a doubt":                {{queue: "edge", incomplete: true}},
+		"after a service that denies": {{queue: "edge", delay: late}, {queue: "edge-other"}},
+		"before such a service":       {{queue: "edge"}, {queue: "edge-other", delay: late}},
+	} {
+		t.Run(name, func(t *testing.T) { testOldPeers(t, peers[0], peers[1:]...) })
+	}
+}

@@ -57,6 +57,7 @@ func All() []modelcheck.Case {
 		planModels(),
 		reconcileModels(),
 		partingModels(),
+		pageModels(),
 	)
 }
 
@@ -106,5 +107,6 @@ func Mutations() []modelcheck.Mutation {
 		planMutations(),
 		reconcileMutations(),
 		partingMutations(),
+		pageMutations(),
 	)
 }

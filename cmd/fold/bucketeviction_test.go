@@ -38,8 +38,8 @@ func TestEndingEvictionNeedsYes(t *testing.T) {
 			d.expect(0, fix, "fixed:")
 			continue
 		}
-		d.expect(1, fix, "first use `fold restore-bucket DIR --keep-later", "--yes")
-		d.expect(0, fix+" --yes", "now use `fold restore-bucket DIR --keep-later")
+		d.expect(1, fix, "only its nodes keep", "--yes")
+		d.expect(0, fix+" --yes", "to put them back, use `fold restore-bucket DIR --keep-later")
 	}
 }
 

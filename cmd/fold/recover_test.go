@@ -43,9 +43,7 @@ func TestRecoverLeadsToTheFurthestNode(t *testing.T) {
 	f.set("later", "b.1")
 	f.set("", "b.2")
 	f.start(stale)
-	pod := f.add("pod", "")
 
-	f.wantNext(pod, fresh)
 	f.wantNext(stale, fresh, "--force")
 	holdsAll(t, f.expect(t, cli.ExitOK, "recover", fresh.dir, "--dry-run"),
 		"Would write 4 changes", "route.a.new", "2 written after the loss", "Nothing was changed")
@@ -55,8 +53,8 @@ func TestRecoverLeadsToTheFurthestNode(t *testing.T) {
 	}
 
 	holdsAll(t, f.expect(t, cli.ExitOK, "recover", fresh.dir, "--yes"),
-		"Wrote 4 changes", `Recovered: bucket "test" is followed by 3 nodes.`)
-	f.wantRows(stale, fresh, pod)
+		"Wrote 4 changes", `Recovered: bucket "test" is followed by 2 nodes.`)
+	f.wantRows(stale, fresh, f.add("pod", ""))
 	f.recover(stale.dir, recovery.NotNeeded)
 }
 
@@ -276,10 +274,9 @@ func TestRecoverNeedsNoFlagAfterNATSHasLostItsDisk(t *testing.T) {
 	testkit.Must(t, f.srv.Restart())
 	testkit.Retry(t, func() error { return f.js.Conn().Flush() })
 	f.create(t, f.config)
-	pod := f.add("pod", "")
 
 	r := f.recover(n.dir, recovery.Recovered)
-	f.wantRows(n, other, pod)
+	f.wantRows(n, other, f.add("pod", ""))
 	if !slices.ContainsFunc(r.Notes, func(n recovery.Note) bool { return strings.Contains(n.Text, "had a fence") }) {
 		t.Errorf("got the notes %+v, want one about the lost fence", r.Notes)
 	}
@@ -401,4 +398,22 @@ func TestRecoverNeedsOnlyTheRolesThatItNames(t *testing.T) {
 	holdsAll(t, f.expectAs(t, "owner", cli.ExitFailed, "recover", n.dir, "--yes"), "--role owner,observer")
 	holdsNone(t, f.expectAs(t, "owner,observer", cli.ExitOK, "recover", n.dir, "--yes"), "Permissions Violation")
 	f.wantRows(n)
+}
+
+func TestBucketCheckReportsTheHolderOfAnEarlierBucket(t *testing.T) {
+	f := ordinaryFleet(t)
+	holder := f.add("holder", "")
+	f.expect(t, cli.ExitOK, "bucket", "check", "test")
+
+	f.recreate()
+	testkit.Retry(t, func() error {
+		if out := run(t, nil, "bucket", "check", "test", "--server", f.srv.URL()); out.code != cli.ExitFailed {
+			return fmt.Errorf("got the exit code %d and %s%s, want 1", out.code, out.out, out.err)
+		}
+		return nil
+	})
+	holdsAll(t, f.expect(t, cli.ExitFailed, "bucket", "check", "test"), "re-created", "fold recover")
+
+	f.recover(holder.dir, recovery.Recovered)
+	f.expect(t, cli.ExitOK, "bucket", "check", "test")
 }

@@ -7,12 +7,12 @@ import (
 	"github.com/typedfold/fold/internal/nats/kvstream"
 )
 
-// A node judges by the bucket's current settings whether it has evicted values. This file has the advice for the
-// changes that mislead it.
+// This file has the advice for the settings under which a bucket evicts, and for changing them.
 
 const (
-	onlyOnNodes = "the bucket may have evicted rows that only its nodes keep, and new nodes will lack them"
-	writeBack   = "`fold restore-bucket DIR --keep-later` with the directory of a node that has them"
+	onlyOnNodes = "the bucket may have evicted rows that only its nodes keep; they pass those on to new nodes, " +
+		"but commands will no longer look for them"
+	writeBack = "`fold restore-bucket DIR --keep-later` with the directory of a node that has them"
 
 	afterRaisedAge = "if nodes use artifacts, export again once the max age is raised, since an older artifact may " +
 		"lack evicted writes and still be accepted; use `fold export DIR --publish URL --key KEY`"
@@ -85,19 +85,14 @@ func (b *Bucket) beforeEvictionEnds(c *config, flag string) string {
 	if c.Mirror != nil {
 		return onlyOnNodes + "; if the origin has them, " + b.copyAgain(c) + "; otherwise, run: " + confirm
 	}
-	steps := "first use "
-	if discardsOld(c) {
-		steps = "raise --max-bytes so that all rows fit, and first use "
-	}
-	return onlyOnNodes + "; to keep them, " + steps + writeBack + ", and repeat that right after the change; " +
-		"to make the change, run: " + confirm
+	return onlyOnNodes + "; to make the change, run: " + confirm
 }
 
 // evictionAdvice returns what the operator must do after the change of one setting, or "".
 func evictionAdvice(name string, info *jetstream.StreamInfo, to *config) string {
 	switch {
 	case hidesEvictions(name, info, to):
-		return onlyOnNodes + "; to keep them, now use " + writeBack
+		return onlyOnNodes + "; to put them back, use " + writeBack
 	case name == "max_age" && to.MaxAge > 0 && tighter(info.Config.MaxAge, to.MaxAge):
 		return afterRaisedAge
 	case name == "allow_msg_ttl":

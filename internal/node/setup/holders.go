@@ -1,0 +1,22 @@
+package setup
+
+import (
+	"context"
+	"errors"
+
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold/internal/node/heal"
+)
+
+// holderFindings reports a bucket that was re-created and has not been recovered, as far as a running node says so.
+func (b *Bucket) holderFindings(ctx context.Context, info *jetstream.StreamInfo) []Finding {
+	domains := heal.Domains{Named: b.domain(), OfServer: b.js.Conn().ConnectedDomain()}
+	err := heal.CheckNoHolder(ctx, b.js, b.name, domains, info.Created.UnixNano())
+	held, isHeld := errors.AsType[*heal.HeldError](err)
+	if !isHeld {
+		return nil
+	}
+	const text = "was re-created, and a running node holds the rows of the earlier one, so new nodes wait"
+	return []Finding{b.finding(Problem, "holders", held.Hint(), text)}
+}

@@ -57,6 +57,9 @@ func (f *Follower) loadFill(facts layout.Facts) (err error) {
 
 	if _, err := os.Stat(f.lackPath()); err == nil && layout.Doubt(facts.Audit) != 0 {
 		s.record.Shown = true
+		if s.record.Before == 0 { // its node was closed before it had recorded the doubt of its first load
+			s.record.Missed = kept.AtFirstLoad(layout.Doubt(facts.Audit))
+		}
 	}
 	s.awaits = facts.Loading || !f.draft.Resumed || s.record.Shown
 	f.draft.Resumed = !s.awaits
@@ -175,16 +178,18 @@ func (f *Follower) BeginAttempt(ctx context.Context) (*Attempt, error) {
 	if err != nil {
 		return nil, err
 	}
-	return a, f.awaitCursor(ctx, min(a.AsOf, f.Status().Head)) // a doubt about an empty log ends at revision 1
+	missedTo := max(a.Record.AsOf, a.PurgeSeen)
+	return a, f.settleOnWatch(ctx, min(missedTo, f.Status().Head)) // a doubt about an empty log ends at revision 1
 }
 
-// awaitCursor is waitCursor for a revision that may be of a key outside the scope. It also ends with the watch.
-func (f *Follower) awaitCursor(ctx context.Context, revision uint64) error {
+// settleOnWatch is WaitSettled, but ends with the watch. The cursor would not do: it may have passed a write whose
+// successor has yet to arrive, and the store would then count that write as received.
+func (f *Follower) settleOnWatch(ctx context.Context, revision uint64) error {
 	return f.WaitFor(ctx, revision, func(s *Status) (bool, error) {
 		if s.watch == nil {
 			return false, ErrInterrupted
 		}
-		return s.Cursor.Revision() >= revision, nil
+		return s.Settled >= revision, nil
 	})
 }
 
@@ -197,7 +202,8 @@ func (a *Attempt) isVoid() bool {
 func (a *Attempt) change(ctx context.Context, isFirst bool, do func() machine.Input) error {
 	f, done := a.f, make(chan error, 1)
 	step := inLoop(func() machine.Input {
-		if a.f.noteMissed(); !isFirst && a.isVoid() {
+		f.noteMissed()
+		if !isFirst && a.isVoid() {
 			done <- ErrInterrupted
 			return nil
 		}

@@ -94,7 +94,7 @@ func (p *Pass) PageAsOf() uint64 { return max(p.AsOf, p.f.Status().lostUpTo, p.f
 func (p *Pass) Settle(ctx context.Context, q *kept.PageQuestion, page *kept.Page) (bare []string, err error) {
 	f := p.f
 	// Otherwise the watch could still deliver an older value of a row that the page has changed.
-	if err := f.awaitCursor(ctx, page.Cursor); err != nil {
+	if err := f.settleOnWatch(ctx, page.Cursor); err != nil {
 		return nil, err
 	}
 	snap, err := f.cfg.Store.Snapshot()
@@ -127,7 +127,7 @@ func (p *Pass) Finish(ctx context.Context) error {
 	f, scope := p.f, kept.PrefixesOf(p.f.cfg.Scope)
 	err := p.change(ctx, false, func() machine.Input {
 		r := &f.fill.record
-		r.Missed, r.Shown = r.Filled(scope, p.prefixes, p.offer.Missed, p.AsOf), false
+		r.Missed, r.Shown = r.AfterPass(scope, p.prefixes, p.offer.Missed, p.AsOf), false
 		coversScope := slices.Equal(p.prefixes, kept.Overlap(scope, scope))
 		isChecked := p.ListsAll && coversScope && !p.leftUnchecked
 		if p.confirming != nil && coversScope {

@@ -175,11 +175,24 @@ func (m Missed) Filled(scope, prefixes []string, theirs Missed, asOf uint64) Mis
 
 	m.Parts = nil
 	for _, p := range parts {
-		if p.Gaps = p.within(m.Gaps); !p.equal(m.Gaps) {
+		p.Gaps = p.within(m.Gaps)
+		if !p.equal(m.Gaps) {
 			m.Parts = append(m.Parts, p)
 		}
 	}
 	return m
+}
+
+// AfterPass is Filled for a pass that began at asOf. If the store has had a loss since, the pages may have left out a
+// row because of a write that the store has missed. It then has the peer's beginning, but may still miss as much.
+func (m Missed) AfterPass(scope, prefixes []string, theirs Missed, asOf uint64) Missed {
+	filled := m.Filled(scope, prefixes, theirs, asOf)
+	if m.AsOf > asOf {
+		for _, r := range m.Revisions {
+			filled = filled.Lose(r.After, r.UpTo)
+		}
+	}
+	return filled
 }
 
 // Equal reports whether both say the same in the same form.

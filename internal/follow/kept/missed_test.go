@@ -82,6 +82,8 @@ func TestStoreMissesOnlyWhatItsPeerMissesToo(t *testing.T) {
 	checkEqual(t, "after a loss", second, Missed{Gaps: Gaps{10, Revisions{{0, 10}, {50, 70}}}, AsOf: 70})
 	checkEqual(t, "a pass that began before", second.Filled(allKeys, allKeys, first, 40), second)
 	checkEqual(t, "another pass", second.Filled(allKeys, allKeys, first, 70), Missed{Gaps: first.Gaps, AsOf: 70})
+	interrupted := AtFirstLoad(40).Lose(50, 70).AfterPass(allKeys, allKeys, Missed{}, 40)
+	checkEqual(t, "a loss during a pass", interrupted, Missed{}.Lose(0, 40).Lose(50, 70))
 	checkEqual(t, "a complete peer", second.Filled(allKeys, allKeys, Missed{}, 70), Missed{AsOf: 70})
 }
 

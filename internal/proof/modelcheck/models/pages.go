@@ -155,10 +155,7 @@ type pgWorld struct {
 	revisions uint8
 	// overwrites: the log has only the last message of the key, so a settled revision can be behind its cursor.
 	overwrites bool
-	// careful adds three rules that the follower does not have, without which pgMissedAll fails. A store narrows only
-	// what it has settled, settles a page's cursor before the page, and keeps what it has missed after a later loss.
-	careful bool
-	forge   pgForge
+	forge      pgForge
 }
 
 type pgForge struct {
@@ -279,7 +276,7 @@ func (w *pgWorld) follow(s *pgState, n *pgNode) (delivered uint8) {
 
 // reached returns the revision that a wait for a node looks at.
 func (w *pgWorld) reached(n *pgNode) uint8 {
-	if w.careful && !w.forge.awaitsOnlyCursor {
+	if !w.forge.awaitsOnlyCursor {
 		return n.settled
 	}
 	return n.cursor
@@ -397,8 +394,10 @@ func (w *pgWorld) finish(s *pgState) {
 	if w.forge.filled != nil {
 		w.forge.filled(&theirs, &asOf)
 	}
-	if !w.careful || w.forge.fillsAfterLoss || s.store.lostUpTo == s.pass.asOf {
-		s.store.missed = pgSetOf(s.store.missed.missed(s.store.lostUpTo).Filled(all, all, theirs, asOf))
+	fill := kept.Missed.AfterPass
+	if w.forge.fillsAfterLoss {
+		fill = kept.Missed.Filled
 	}
+	s.store.missed = pgSetOf(fill(s.store.missed.missed(s.store.lostUpTo), all, all, theirs, asOf))
 	s.pass = pgPass{}
 }

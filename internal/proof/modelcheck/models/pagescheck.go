@@ -94,10 +94,7 @@ func (w pgWorld) properties() []modelcheck.Property[pgState] {
 			return s.pass.phase == pgDecided && s.store.lostUpTo > s.pass.page.settled
 		}),
 	}
-	if w.careful {
-		all = append(all, modelcheck.Always(pgMissedAll, func(s pgState) bool { return pgAccountsFor(&s, 1) }))
-	}
-	return all
+	return append(all, modelcheck.Always(pgMissedAll, func(s pgState) bool { return pgAccountsFor(&s, 1) }))
 }
 
 func (n pgNode) appendTo(out []byte) []byte {
@@ -141,16 +138,15 @@ func (w pgWorld) model() modelcheck.Model[pgState, pgAction] {
 }
 
 var (
-	pgHistory = pgWorld{name: "history", revisions: 3}
-	pgCareful = pgWorld{name: "careful", revisions: 4, overwrites: true, careful: true}
+	pgHistory    = pgWorld{name: "history", revisions: 3}
+	pgOverwrites = pgWorld{name: "overwrites", revisions: 4, overwrites: true}
 )
 
 func pageModels() []modelcheck.Case {
 	deep := modelcheck.Options{MaxStates: 25_000_000}
 	return []modelcheck.Case{
 		modelcheck.CaseOf(pgHistory.model(), modelcheck.Options{}),
-		modelcheck.DeepCaseOf(pgWorld{name: "overwrites", revisions: 4, overwrites: true}.model(), deep),
-		modelcheck.DeepCaseOf(pgCareful.model(), deep),
+		modelcheck.DeepCaseOf(pgOverwrites.model(), deep),
 	}
 }
 
@@ -188,10 +184,10 @@ func pageMutations() (all []modelcheck.Mutation) {
 		*asOf = math.MaxUint64
 	}})
 
-	shorter := pgCareful
+	shorter := pgOverwrites
 	shorter.revisions = 3
 	addTo(shorter, "the store does not wait for the page's cursor", pgMissedAll, pgForge{storeIsBehind: true})
 	addTo(shorter, "a pass fills although the store has had a later loss", pgMissedAll, pgForge{fillsAfterLoss: true})
-	addTo(pgCareful, "the store waits only for its cursor", pgMissedAll, pgForge{awaitsOnlyCursor: true})
+	addTo(pgOverwrites, "the store waits only for its cursor", pgMissedAll, pgForge{awaitsOnlyCursor: true})
 	return all
 }

@@ -52,7 +52,12 @@ func (w *writer) mayHaveExpired(key string, own store.Record) bool {
 // A mirror may have a row that its origin has purged, so none of its rows counts; see checkCreatesAtOrigin.
 func (w *writer) lastingRow(ctx context.Context, key string) store.Record {
 	own := w.ownRow(key)
-	isGuarded := !own.Version.IsUnknown() && w.refusesWhenLost(ctx) && !w.fold().follower.IsMirror()
+	if own.Version.IsUnknown() {
+		return store.Record{}
+	}
+	// A store in memory counts too, since the bucket may have evicted its row under a limit that it has yet to see.
+	f := w.fold()
+	isGuarded := w.session() == nil && f.ownCallOf(ctx) == nil && !f.follower.IsMirror()
 	if !isGuarded || w.mayHaveExpired(key, own) {
 		return store.Record{}
 	}

@@ -112,8 +112,6 @@ func (n *node) readMarkers(ctx context.Context, log kv.LogInfo) (roster, error) 
 	if !n.Joins { // its user need not have the role node
 		natsperm.Expect(n.JS.Conn(), side.Roster.Stream(n.Bucket), "."+side.Roster.Bucket(n.Bucket)+".")
 	}
-	ctx, cancel := context.WithTimeout(ctx, replyTimeout)
-	defer cancel()
 	scope := kept.PrefixesOf(n.f.Scope())
 	return readRoster(ctx, n.JS, log, func(key string) bool { return markerMayConcern(key, n.f.KeptTables(), scope) })
 }

@@ -14,7 +14,6 @@ import (
 	"github.com/typedfold/fold/internal/follow/kept"
 	"github.com/typedfold/fold/internal/kv/eviction"
 	"github.com/typedfold/fold/internal/store/capability"
-
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/sys/failure"
 	"github.com/typedfold/fold/internal/sys/pace"

@@ -24,6 +24,8 @@ const (
 	// holderGrace is how much longer than the roster a holder may take to reply. A tool that listens to all subjects
 	// keeps the server from saying that there is none, and must not delay every new node by more.
 	holderGrace = 250 * time.Millisecond
+	// slowLink is the round trip above which the link may be why the roster has not answered in time.
+	slowLink = replyTimeout / 8
 	// offerLasts is how long a new store waits for a peer that has made an offer, and then falls silent.
 	offerLasts = time.Minute
 	// maxLastGood limits the rejected keys for which a new store asks.
@@ -59,7 +61,9 @@ func (x *filler) surveyBucket(ctx context.Context) error {
 		defer close(read)
 		began := time.Now()
 		if !log.Mirror || x.keepsRows() { // the roster is beyond a link that may be down
-			r, unread = x.readMarkers(ctx, log)
+			within, cancel := context.WithTimeout(ctx, replyTimeout)
+			defer cancel()
+			r, unread = x.readMarkers(within, log)
 		}
 		if !wasHeld {
 			time.AfterFunc(holderGrace+time.Since(began), stop)
@@ -78,13 +82,22 @@ func (x *filler) surveyBucket(ctx context.Context) error {
 	}
 	if unread != nil || wasHeld {
 		// Unless the bucket answers, silence may come from an outage. And it may have been filled during the wait.
+		began := time.Now()
 		now, err := x.f.ReadLog(ctx)
+		if err == nil && unread != nil && time.Since(began) > slowLink {
+			r, unread = x.readMarkers(ctx, log)
+			err = unread
+		}
 		if err == nil && wasHeld {
 			err = x.f.WaitSettled(ctx, now.Last)
 		}
 		if err != nil {
 			return errRetry
 		}
+	}
+	if unread != nil && !x.keepsRows() { // its server is down, which must not stop a fleet that evicts nothing
+		x.Logger.Warn("fold: can't read the roster, so this node assumes that the bucket has never evicted rows",
+			"bucket", x.Bucket, "err", unread)
 	}
 
 	isMarked := func(t kept.Table) bool { return len(r.Standing(t, x.scope)) > 0 }
@@ -193,7 +206,7 @@ type lackError struct {
 
 func (e *lackError) Error() string {
 	if e.cause == nil {
-		return e.what + ": no running node offers them"
+		return e.what + ": no running node offers all of them"
 	}
 	return fmt.Sprintf("%s: %v", e.what, e.cause)
 }

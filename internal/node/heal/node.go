@@ -14,9 +14,9 @@ import (
 	"github.com/typedfold/fold/internal/follow/follower"
 	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/nats/natsperm"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/sys/task"
 	runtime "github.com/typedfold/fold/runtime"
-	"github.com/typedfold/fold/runtime/store"
 )
 
 // Peering describes how a node takes part in passing rows on.
@@ -162,7 +162,7 @@ func (n *node) listen(isReleased bool) (isBarred bool) {
 }
 
 func (n *node) hasLastGood() bool {
-	found, _ := store.HasAny(n.f.Store(), store.SpaceAccepted) // the fold reports a store that fails
+	found, _ := layout.HasAccepted(n.f.Store()) // the fold reports a store that fails
 	return found
 }
 

@@ -16,8 +16,11 @@ import (
 // nodes make no offer, and answer only a kept.Question. The node of another service may answer that it has no rows
 // although the others do, so a page is the sum of the answers of all services.
 
-// oldPeers are the nodes of that release in one group.
-type oldPeers struct {
+// oldPeers are the nodes of that release, in one or two groups.
+type oldPeers []oldGroup
+
+// oldGroup has the nodes that listen on one subject.
+type oldGroup struct {
 	nc              *nats.Conn
 	bucket, subject string
 	tables          []string
@@ -25,43 +28,48 @@ type oldPeers struct {
 	services int
 }
 
-// findOldPeers returns the best group whose scope covers that of the node, if it has a member. It asks those with a
-// doubt only if orAny is true.
+// findOldPeers returns the nodes whose scope covers that of this one, if there are any. If all of them have a doubt, it
+// returns them only if orAny is true.
 func (x *filler) findOldPeers(ctx context.Context, a *follower.Attempt, orAny bool) ([]source, error) {
-	groups := []string{rowsOfComplete}
-	if orAny {
-		groups = append(groups, rowsOfAny)
-	}
-
-	for _, group := range groups {
-		for _, series := range slices.Compact([]string{seriesKey(x.Bucket, x.f.Scope()), x.Bucket}) {
-			old := &oldPeers{
-				nc: x.JS.Conn(), bucket: x.Bucket, subject: subjectOf(x.Bucket, series, x.f.LogCreated(), group),
-				tables: x.keptPatterns(),
-			}
-			answers, end, err := old.ask(ctx, &kept.Question{Keys: []string{x.scope[0] + "-"}})
-			switch {
-			case err != nil:
-				return nil, err
-			case end == silence && group == rowsOfAny:
-				return nil, errSilence
-			case len(answers) == 0:
-				continue
-			}
-
-			offer := &kept.Offer{Prefixes: x.scope}
-			if group == rowsOfAny {
-				offer.Missed = kept.Missed{}.Lose(0, a.AsOf)
-			}
-			old.services = len(answers)
-			return []source{{Offer: offer, old: old}}, nil
+	var doubtful []source
+	for _, series := range slices.Compact([]string{seriesKey(x.Bucket, x.f.Scope()), x.Bucket}) {
+		complete, _, err := x.findOldGroup(ctx, series, rowsOfComplete)
+		if err != nil {
+			return nil, err
+		}
+		if complete.services == 0 && !orAny {
+			continue
+		}
+		all, end, err := x.findOldGroup(ctx, series, rowsOfAny)
+		switch {
+		case err != nil:
+			return nil, err
+		case complete.services > 0 && complete.services >= all.services:
+			return []source{{Offer: &kept.Offer{Prefixes: x.scope}, old: oldPeers{complete}}}, nil
+		case all.services > 0: // the service without a complete node may be the one that has the rows
+			offer := &kept.Offer{Prefixes: x.scope, Missed: kept.Missed{}.Lose(0, a.AsOf)}
+			isEmpty := func(g oldGroup) bool { return g.services == 0 }
+			doubtful = append(doubtful, source{Offer: offer, old: slices.DeleteFunc(oldPeers{complete, all}, isEmpty)})
+		case end == silence && doubtful == nil:
+			return nil, errSilence
 		}
 	}
-	return nil, nil
+	return doubtful, nil
+}
+
+// findOldGroup counts the services in a group.
+func (x *filler) findOldGroup(ctx context.Context, series, group string) (oldGroup, ending, error) {
+	g := oldGroup{
+		nc: x.JS.Conn(), bucket: x.Bucket, subject: subjectOf(x.Bucket, series, x.f.LogCreated(), group),
+		tables: x.keptPatterns(),
+	}
+	answers, end, err := g.ask(ctx, &kept.Question{Keys: []string{x.scope[0] + "-"}})
+	g.services = len(answers)
+	return g, end, err
 }
 
 // ask returns the answers of all services, without the refusals.
-func (o *oldPeers) ask(ctx context.Context, q *kept.Question) (answers []kept.Answer, _ ending, _ error) {
+func (o oldGroup) ask(ctx context.Context, q *kept.Question) (answers []kept.Answer, _ ending, _ error) {
 	asked := rowQuestion(o.nc, o.bucket, o.subject, q, o.tables)
 	if o.services == 0 {
 		asked.window = offerWindow
@@ -80,13 +88,17 @@ func (o *oldPeers) ask(ctx context.Context, q *kept.Question) (answers []kept.An
 }
 
 // page returns the rows as of the revision q.AsOf. They come with their values, whatever q says.
-func (o *oldPeers) page(ctx context.Context, q *kept.PageQuestion) (*kept.Page, error) {
-	answers, _, err := o.ask(ctx, &kept.Question{Old: kept.Old{UpTo: q.AsOf}, Prefix: q.Prefix, After: q.After})
-	if err != nil {
-		return nil, err
-	}
-	if len(answers) < o.services {
-		return nil, errPeerGone
+func (o oldPeers) page(ctx context.Context, q *kept.PageQuestion) (*kept.Page, error) {
+	var answers []kept.Answer
+	for _, g := range o {
+		more, _, err := g.ask(ctx, &kept.Question{Old: kept.Old{UpTo: q.AsOf}, Prefix: q.Prefix, After: q.After})
+		if err != nil {
+			return nil, err
+		}
+		if len(more) < g.services {
+			return nil, errPeerGone
+		}
+		answers = append(answers, more...)
 	}
 
 	page := &kept.Page{Settled: q.AsOf, Cursor: q.AsOf}

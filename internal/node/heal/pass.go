@@ -55,7 +55,7 @@ func (s *search) dropPass() {
 type source struct {
 	*kept.Offer
 	// old is set for the peers of an earlier release, which make no offer.
-	old *oldPeers
+	old oldPeers
 }
 
 func (x *filler) peers() Peers {
@@ -269,7 +269,8 @@ func (p *paging) run(ctx context.Context) error {
 		}
 
 		p.pages++
-		if p.next.After = page.Last; page.Last == "" {
+		p.next.After = page.Last
+		if page.Last == "" {
 			p.prefixes = p.prefixes[1:]
 		}
 		if time.Since(p.logged) >= share.LogEvery {

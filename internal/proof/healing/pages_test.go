@@ -228,6 +228,29 @@ func TestAProgramWithOtherTablesPassesAllRowsOn(t *testing.T) {
 	})
 }
 
+func TestANodeInMemoryCreatesNoRowThatANewLimitHasJustEvicted(t *testing.T) {
+	withPlainFleet(t, "", func(f *plainFleet, first *itemDB) {
+		testkit.Must(f.T, first.Close())
+		config := testkit.Value(f.js.Stream(f.ctx, "KV_edge")).CachedInfo().Config
+		unlimited := config
+		unlimited.MaxAge = 0
+		testkit.Must(f.T, f.js.DeleteKeyValue(f.ctx, "edge"))
+		stream := testkit.Value(f.js.CreateStream(f.ctx, unlimited))
+		db := f.open("", fold.InMemory())
+		f.put(db, "a", 1, "")
+		f.age()
+
+		testkit.Value(f.js.UpdateStream(f.ctx, config))
+		for testkit.Value(stream.Info(f.ctx)).State.Msgs > 0 {
+			time.Sleep(time.Millisecond)
+		}
+		_, err := db.Tables.Item.Create(f.ctx, &lifev1.Item{Group: "a", Id: "0", Stamp: "new"})
+		if !errors.Is(err, fold.ErrConflict) {
+			f.Errorf("Create returns %v, want a conflict", err)
+		}
+	})
+}
+
 func TestANewNodeDoesNotReplaceALostBucket(t *testing.T) {
 	withPlainFleet(t, "", func(f *plainFleet, first *itemDB) {
 		testkit.Must(f.T, f.js.DeleteKeyValue(f.ctx, "edge"))

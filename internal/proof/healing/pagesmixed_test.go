@@ -196,3 +196,7 @@ func TestANewNodeGetsTheRowsFromThePreviousRelease(t *testing.T) {
 		t.Run(name, func(t *testing.T) { testOldPeers(t, peers[0], peers[1:]...) })
 	}
 }
+
+func TestAServiceWithoutADoubtHidesNoRowsOfThePreviousRelease(t *testing.T) {
+	testOldPeers(t, oldPeer{queue: "edge", incomplete: true}, oldPeer{queue: "edge-other"})
+}

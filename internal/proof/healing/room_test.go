@@ -121,14 +121,14 @@ func TestOwnerEnlargesTheStoreToKeepTheNewestArtifact(t *testing.T) {
 	}
 }
 
-func TestNewNodeOpensWhileNoArtifactFits(t *testing.T) {
+func TestNewNodeGetsPagesWhileNoArtifactFits(t *testing.T) {
 	p := limitedPeers(t, hostedLimits)
 	first, _ := p.exporterOnly()
 	p.put(peerRows, 3*peerRows)
 	p.evict(first)
 	second := p.node(t.TempDir())
-	p.wantRows(second, peerRows-1, peerRows-1) // the old artifact was kept
-	p.failure(second, "download", "may lack evicted rows")
+	testkit.Eventually(t, "no row is unconfirmed", func() bool { return second.Status().Unconfirmed == 0 })
+	p.wantRows(second, 3*peerRows, 0)
 
 	hint := p.failure(first, "export", "does not fit into stream "+filesStream)
 	command := regexp.MustCompile(`nats stream edit (\S+) --max-bytes (\d+)`).FindStringSubmatch(hint)
@@ -139,7 +139,6 @@ func TestNewNodeOpensWhileNoArtifactFits(t *testing.T) {
 	testkit.Must(t, err)
 	p.resize(command[1], size)
 	p.untilWell(first, second)
-	p.wantRows(second, 3*peerRows, 0)
 }
 
 func TestArtifactGivesWayToTheData(t *testing.T) {
@@ -199,7 +198,7 @@ func TestUsersOwnBucketsAreNotUsedForHealing(t *testing.T) {
 			first := p.node(t.TempDir())
 			p.failure(first, part, "another program's")
 			p.evict(first)
-			p.failure(p.node(t.TempDir()), "download", "another program's")
+			p.wantRows(p.node(t.TempDir()), peerRows, 0)
 			if last := p.streamInfo("KV_" + name).State.LastSeq; last != 1 {
 				t.Fatalf("the bucket has had %d writes", last)
 			}
@@ -247,13 +246,13 @@ func TestExportFailureEndsWhenAPeerHasExported(t *testing.T) {
 	p.untilWell(failing)
 }
 
-func TestNewNodeOpensWithoutAStoreThatKeepsFailing(t *testing.T) {
+func TestNewNodeGetsPagesIfTheStoreKeepsFailing(t *testing.T) {
 	p := parallelPeers(t)
 	p.first(t.TempDir())
 	db := p.node(t.TempDir(), fold.Artifacts(faulty{Store: p.store, pointer: func() error { return objects.ErrUnavailable }}))
-	p.failure(db, "download", "store unavailable")
-	if owed := db.Status().Owed; !strings.Contains(owed, "listing") {
-		t.Fatalf("the pending audit is %q", owed)
+	p.wantRows(db, peerRows, 0)
+	if owed := db.Status().Owed; strings.Contains(owed, "listing") {
+		t.Errorf("the pending audit is %q, want no doubt", owed)
 	}
 }
 

@@ -37,6 +37,9 @@ func LastGood(g store.Getter, key string) (record []byte, withheld bool, err err
 	return record, record != nil, err
 }
 
+// HasAccepted reports whether reads return a last good record for any rejected key.
+func HasAccepted(g store.Getter) (bool, error) { return store.HasAny(g, store.SpaceAccepted) }
+
 func get(g store.Getter, space store.Space, key string) ([]byte, error) {
 	var v store.Value
 	defer v.Release()

@@ -57,7 +57,7 @@ $(QUICK): export GOFLAGS = $(QUICK_FLAGS)
 $(QUICK): export GOGC = 400
 
 # The last release, with which make api compares.
-RELEASED ?= 9b45f8d3
+RELEASED ?= 987aa549
 
 .DEFAULT_GOAL := help
 

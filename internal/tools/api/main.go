@@ -52,10 +52,6 @@ var (
 		`^- (?:(?:\.|` + module + `)(/[\w/]+)?\.)?(.*?)(?:, method set of \*?(\w+).*?)?: (.*)$`)
 	notInName = regexp.MustCompile(`\[.*?\]|[(*)]`)
 	qualifier = regexp.MustCompile(module + `[\w/]*\.`)
-
-	// In 9b45f8d3 the documented names of these types were aliases, and apidiff compares the names behind them.
-	formerNames = strings.NewReplacer(
-		"Incarnation", "LogIdentity", "OwedAudit", "PendingAudit", "Owed", "PendingAudit", "Owes", "AuditReason")
 )
 
 // isBrokenBy reports whether a line of apidiff is about a listed name.
@@ -72,7 +68,7 @@ func (l list) isBrokenBy(line string) bool {
 
 	pkg, what := path.Join("fold", m[1])+".", m[4]
 	if types, ok := strings.CutPrefix(what, "changed from "); ok {
-		from, to, _ := strings.Cut(formerNames.Replace(qualifier.ReplaceAllString(types, "")), " to ")
+		from, to, _ := strings.Cut(qualifier.ReplaceAllString(types, ""), " to ")
 		if from == to { // a type has only moved
 			return false
 		}
@@ -87,7 +83,6 @@ func (l list) isBrokenBy(line string) bool {
 	if !isMember {
 		return slices.Contains(l, pkg+name)
 	}
-	name = formerNames.Replace(name)
 	if slices.Contains(l, "-"+pkg+name+"."+member) {
 		return false
 	}

@@ -15,14 +15,14 @@ func TestOnlyListedNamesAreGuarded(t *testing.T) {
 		"- ./b.New: removed":                    false,
 		"- ./b.T: removed":                      false,
 		"- ./b.(*T).Get: removed":               true,
-		"- ./a.Incarnation.Floor: removed":      true,
+		"- ./a.LogIdentity.Floor: removed":      true,
 		"- ./a.Table: no longer implements I":   false,
 		"- package " + module + "/a: removed":   true,
 		"- package " + module + "/b: removed":   false,
 		"- ./a.New: changed from int to string": true,
 
 		"- ./a.(*view[K, V]).Get, method set of *Table[K, V]: removed":                         true,
-		"- ./a.New: changed from " + module + "/a.Incarnation to " + module + "/c.LogIdentity": false,
+		"- ./a.New: changed from " + module + "/a.LogIdentity to " + module + "/c.LogIdentity": false,
 	} {
 		if got := l.isBrokenBy(line); got != want {
 			t.Errorf("%s: got %t, want %t", line, got, want)

@@ -176,7 +176,7 @@ var everyVerb = []struct {
 	{"restore-bucket NODE --dry-run", 0, false},
 	{"adopt-log STOPPED --dry-run", 0, false},
 	{"recover STOPPED --dry-run", 1, false},
-	{"confirm NODE --dry-run", 1, false},
+	{"confirm NODE --dry-run", 0, false},
 	{"repair --explain --dir STOPPED", 0, false},
 	{"inspect NODE", 0, false},
 	{"diff NODE ARTIFACT", 1, false},

@@ -18,6 +18,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit/nodetest"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/fleet"
+	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/store"
 	"github.com/typedfold/fold/runtime/store/pebblestore"
 )
@@ -26,6 +27,16 @@ func putSiteRange(t *testing.T, db *nodetest.DB, from, to int) {
 	t.Helper()
 	for i := from; i < to; i++ {
 		testkit.Value(db.Tables.Site.Put(t.Context(), nodetest.Site(i)))
+	}
+}
+
+// refillSites writes without a node, since a new one would wait for the rows of the earlier bucket.
+func refillSites(t *testing.T, s *natstest.Server, from, to int) {
+	t.Helper()
+	js := testkit.Value(jetstream.New(nodetest.Connect(t, s)))
+	bucket := testkit.Value(natskv.Bind(t.Context(), js, "test", natskv.BucketConfig{}))
+	for i := from; i < to; i++ {
+		testkit.Value(naturalv1fold.NewSiteWriter(bucket).Put(t.Context(), nodetest.Site(i)))
 	}
 }
 
@@ -45,8 +56,10 @@ func TestANodeInMemoryTouchesNoFile(t *testing.T) {
 	db := nodetest.Open(t, s, "ignored", fold.InMemory(), nodetest.Create, fold.Join("pod", nil), smallSorts)
 	putSiteRange(t, db, 0, 1500)
 
-	testkit.Must(t, testkit.Value(jetstream.New(nodetest.Connect(t, s))).DeleteKeyValue(ctx, "test"))
-	putSiteRange(t, nodetest.Open(t, s, "", fold.InMemory(), nodetest.Create), 100, 1500)
+	js := testkit.Value(jetstream.New(nodetest.Connect(t, s)))
+	testkit.Must(t, js.DeleteKeyValue(ctx, "test"))
+	testkit.Value(js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "test"}))
+	refillSites(t, s, 100, 1500)
 	testkit.Eventually(t, "the repair's end", func() bool { return db.Status().Repair != nil && db.Ready() == nil })
 	awaitSites(t, db, 1400)
 
@@ -128,12 +141,12 @@ func TestANodeInMemoryFollowsANewBucketOnceThatIsRefilled(t *testing.T) {
 	testkit.Must(t, js.DeleteKeyValue(ctx, "test"))
 	awaitHint(t, db, "create it with fold bucket create")
 
-	writer := nodetest.Open(t, s, "", fold.InMemory(), nodetest.Create)
+	testkit.Value(js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: "test"}))
 	awaitHint(t, db, "write them again, as with fold apply")
 	if n := testkit.Value(nodetest.ScanSites(t, db)); n != 5 {
 		t.Errorf("beside an empty bucket the node has %d sites, want its 5", n)
 	}
-	putSiteRange(t, writer, 0, 7)
+	refillSites(t, s, 0, 7)
 	awaitSites(t, db, 7)
 	testkit.Eventually(t, "the node is ready", func() bool { return db.Ready() == nil })
 	putSiteRange(t, db, 12, 13)

@@ -100,8 +100,9 @@ func TestRoundTripsOfOpenAndClose(t *testing.T) {
 		joins                 bool
 		first, restart, close int
 	}{
-		"alone":  {first: 4, restart: 4, close: 1},
-		"joined": {joins: true, first: 5, restart: 4, close: 4},
+		// A first start reads the markers and asks for holders, which together take one trip beside the load.
+		"alone":  {first: 5, restart: 4, close: 1},
+		"joined": {joins: true, first: 6, restart: 4, close: 4},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()

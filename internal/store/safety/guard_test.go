@@ -1,4 +1,4 @@
-package repair
+package safety_test
 
 import (
 	"log/slog"
@@ -32,9 +32,9 @@ func TestANodeWarnsOfANewerValueThatTheConfirmedStoreHasPassed(t *testing.T) {
 		s := testkit.Value(pebblestore.Open(filepath.Join(t.TempDir(), "store"), pebblestore.Options{BallastBytes: -1}))
 		k := safety.Open(safety.Config{Store: s, Log: slog.New(slog.DiscardHandler)})
 
-		f := &confirmedFolder{confirmation: c.confirmation, attempt: k.BeginConfirmation(c.confirmation, kv.LogInfo{})}
-		f.noteNewer(t.Context(), c.newer)
-		f.end()
+		attempt := k.BeginConfirmation(c.confirmation, kv.LogInfo{})
+		attempt.NoteNewer(t.Context(), c.newer)
+		attempt.End()
 
 		kept, err := k.State()
 		if got := kept != nil && kept.Further; got != c.want || err != nil {

@@ -149,6 +149,22 @@ func TestRoundTripsOfOpenAndClose(t *testing.T) {
 	}
 }
 
+func TestAPlainWriteTakesOneRoundTrip(t *testing.T) {
+	natstest.Virtual(t, func(t *testing.T) {
+		s := natstest.New(t)
+		joinedWriter(t, s)
+		db := openOn(t, slowLink(t, s), "", fold.InMemory())
+		defer func() { testkit.Must(t, db.Close()) }()
+
+		put := func(tables naturalv1fold.TestTables) func() {
+			return func() { testkit.Value(tables.Site.Put(t.Context(), nodetest.Site(1))) }
+		}
+		put(db.Tables)() // the first write reads the fence
+		wantTrips(t, "Put", 1, put(db.Tables))
+		wantTrips(t, "Put through With", 1, put(db.With(fold.WithMutateAttempts(3))))
+	})
+}
+
 func TestAWaitIncludesARestartedNodeThatIsCatchingUp(t *testing.T) {
 	dir := t.TempDir()
 	natstest.Virtual(t, func(t *testing.T) {

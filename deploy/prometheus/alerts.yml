@@ -275,7 +275,7 @@ groups:
         annotations:
           summary: Fold {{ $labels.fold }} serves rows that may have been deleted or changed, on {{ $value }} of its nodes
           nodes: *nodes
-          description: It missed updates that the bucket has evicted. An artifact from an unaffected node corrects the rows. If all nodes are affected, run fold confirm on one of them.
+          description: It missed updates that the bucket has evicted. An unaffected node corrects the rows. If all nodes are affected, run fold confirm on one of them.
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldunconfirmed
 
       - alert: FoldAuditPending

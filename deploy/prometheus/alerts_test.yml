@@ -306,7 +306,7 @@ tests:
             exp_annotations:
               summary: Fold edge serves rows that may have been deleted or changed, on 1 of its nodes
               nodes: a
-              description: It missed updates that the bucket has evicted. An artifact from an unaffected node corrects the rows. If all nodes are affected, run fold confirm on one of them.
+              description: It missed updates that the bucket has evicted. An unaffected node corrects the rows. If all nodes are affected, run fold confirm on one of them.
               runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldunconfirmed
 
   - interval: 15s

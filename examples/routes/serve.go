@@ -45,7 +45,7 @@ func serve(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	forgetAfter := fs.Duration("forget-after", 0, "with --join, how long the fleet waits for this node after its last heartbeat; only another running node then removes it (default: until it is back)")
 	strict := fs.Bool("strict-readiness", false, "with --join, fail /readyz and all requests whenever fold wait could pass without this node")
 	artifacts := fs.Bool("artifacts", false,
-		"keep an export of the routes in NATS, for a bucket that evicts and has over 64 MiB of them")
+		"keep an export of the routes in NATS, so that evicted routes outlive all routers")
 	maxAge := fs.Duration("max-age", 0,
 		"the `age` at which the embedded server evicts routes and claims (default: never)")
 	if err := quickstart.ParseFlags(fs, args); err != nil {

@@ -42,14 +42,13 @@ func (f *Follower) MayGetKeptRows() bool {
 	return policy.HasKeptRows() && policy.Outran(s.Cursor.Revision(), behind)
 }
 
-// KeepsRows reports whether a table may keep rows that the log lacks. known is false until the log has been read.
-func (f *Follower) KeepsRows() (keeps, known bool) {
+// KeepsRows reports whether a table may keep rows that the log lacks. It is false until the log has been read.
+func (f *Follower) KeepsRows() bool {
 	if f.cfg.Owned != nil { // every table has an owner or drops rows
-		return false, true
+		return false
 	}
 	latest := f.log.latest.Load()
-	known = !latest.at.IsZero()
-	return known && f.Policy(latest.info.Retention).HasKeptRows(), known
+	return !latest.at.IsZero() && f.Policy(latest.info.Retention).HasKeptRows()
 }
 
 // Policy returns how a log with these settings evicts, with what the fold has seen of its earlier ones.

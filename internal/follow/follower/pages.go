@@ -128,7 +128,7 @@ func (p *Pass) Finish(ctx context.Context) error {
 	err := p.change(ctx, false, func() machine.Input {
 		r := &f.fill.record
 		r.Missed, r.Shown = r.AfterPass(scope, p.prefixes, p.offer.Missed, p.AsOf), false
-		coversScope := slices.Equal(p.prefixes, kept.Overlap(scope, scope))
+		coversScope := slices.Equal(p.prefixes, scope)
 		isChecked := p.ListsAll && coversScope && !p.leftUnchecked
 		if p.confirming != nil && coversScope {
 			p.confirming.Taken()

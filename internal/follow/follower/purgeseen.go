@@ -94,7 +94,7 @@ func (f *Follower) raisePurgeSeen(revision uint64, m *misses) (first bool) {
 
 // clearWithoutOldRows ends the report of a gap once the fold has no row from before its end, as in a table whose rows
 // are all rewritten. No delete in the gap can matter then. A row that was created in it may still be missing, so this
-// is only for a fold that may never get an artifact, and would then report the gap for good.
+// is only for a fold that may never get an artifact, and may then report the gap for good.
 // For the same reason, such a fold also ends the report when an operator confirms its rows.
 func (d *purgeDetector) clearWithoutOldRows() error {
 	f := d.f

@@ -41,11 +41,10 @@ func find(t *testing.T, s Search, holders ...Holder) (keys []string, questions i
 		}
 		return holders[i].Answer(ctx, q)
 	}
-	err = s.Run(t.Context(), ask, func(a Answer) bool {
+	err = s.Run(t.Context(), ask, func(a Answer) {
 		for _, row := range a.Rows {
 			keys = append(keys, row.Key)
 		}
-		return true
 	})
 	return keys, questions, err
 }
@@ -114,9 +113,9 @@ func TestSurelyEvicted(t *testing.T) {
 }
 
 func TestFormatOfQuestionsAndAnswers(t *testing.T) {
-	q := Question{Old: Old{UpTo: 1, WrittenBefore: 2}, Keys: []string{"k"}, Prefix: "p", After: "a", OnlyKeys: true}
+	q := Question{Old: Old{UpTo: 1, WrittenBefore: 2}, Keys: []string{"k"}, Prefix: "p", After: "a"}
 	testkit.Released(t, "a question for kept rows", testkit.Value(json.Marshal(q)),
-		`{"up_to":"1","written_before":"2","keys":["k"],"prefix":"p","after":"a","only_keys":true}`)
+		`{"up_to":"1","written_before":"2","keys":["k"],"prefix":"p","after":"a"}`)
 
 	row := Row{Key: "k", Value: []byte("v"), ContentType: "c", Revision: 1, UnixNano: 2, TTL: 3, Unconfirmed: true}
 	a := Answer{Rows: []Row{row}, Last: "l", Incomplete: true, Error: "e"}

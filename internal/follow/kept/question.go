@@ -47,8 +47,6 @@ type Question struct {
 	Keys   []string `json:"keys,omitempty"`
 	Prefix string   `json:"prefix,omitempty"`
 	After  string   `json:"after,omitempty"`
-	// OnlyKeys leaves the values out.
-	OnlyKeys bool `json:"only_keys,omitempty"`
 }
 
 // Answer is a node's answer to a Question.
@@ -147,9 +145,6 @@ func (p *page) add(key string) error {
 		return err
 	}
 
-	if p.q.OnlyKeys {
-		row.Value, row.ContentType = nil, ""
-	}
 	p.answer.Rows = append(p.answer.Rows, *row)
 	p.bytes += len(row.Key) + len(row.Value) + rowBytes
 	return nil

@@ -16,26 +16,23 @@ var ErrNoAnswer = errors.New("no node has told which evicted rows it keeps")
 type Search struct {
 	Old
 	Keys, Prefixes []string
-	OnlyKeys       bool
 }
 
 // Ask sends a question to one node.
 type Ask func(context.Context, *Question) (Answer, error)
 
-// Run passes each answer to visit, until that returns false.
-func (s Search) Run(ctx context.Context, ask Ask, visit func(Answer) (more bool)) error {
+// Run passes each answer to visit.
+func (s Search) Run(ctx context.Context, ask Ask, visit func(Answer)) error {
 	// Sorted, the keys of one scope are together.
 	for keys := slices.Compact(slices.Sorted(slices.Values(s.Keys))); len(keys) > 0; {
-		q := &Question{Old: s.Old, Keys: FirstKeys(keys), OnlyKeys: s.OnlyKeys}
+		q := &Question{Old: s.Old, Keys: FirstKeys(keys)}
 		a, err := ask(ctx, q)
-		if err != nil || !visit(a) {
+		if err != nil {
 			return err
 		}
+		visit(a)
 
-		answered := len(q.Keys)
-		if a.Last != "" {
-			answered = slices.Index(q.Keys, a.Last) + 1
-		}
+		answered := q.KeysUpTo(a.Last)
 		if answered == 0 {
 			return ErrNoAnswer
 		}
@@ -43,11 +40,12 @@ func (s Search) Run(ctx context.Context, ask Ask, visit func(Answer) (more bool)
 	}
 
 	for _, prefix := range s.Prefixes {
-		for q := (&Question{Old: s.Old, Prefix: prefix, OnlyKeys: s.OnlyKeys}); ; {
+		for q := (&Question{Old: s.Old, Prefix: prefix}); ; {
 			a, err := ask(ctx, q)
-			if err != nil || !visit(a) {
+			if err != nil {
 				return err
 			}
+			visit(a)
 			if a.Last == "" {
 				break
 			}
@@ -66,4 +64,12 @@ func FirstKeys(keys []string) []string {
 		}
 	}
 	return keys
+}
+
+// KeysUpTo returns how many of the question's keys an answer covers that ends with the key last, or is whole for "".
+func (q *Question) KeysUpTo(last string) int {
+	if last == "" {
+		return len(q.Keys)
+	}
+	return slices.Index(q.Keys, last) + 1
 }

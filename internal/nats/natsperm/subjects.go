@@ -50,7 +50,7 @@ func subscriptions(bucket string) []Right {
 func ExportAsk(bucket string) string   { return fleetPrefix + bucket + ".export." }
 func ExportReply(bucket string) string { return fleetPrefix + bucket + ".exporting." }
 
-// HolderAsk returns the subject on which a node asks who holds the rows of a missing bucket. HolderReply returns the
+// HolderAsk returns the subject on which a node asks who holds the rows of a lost bucket. HolderReply returns the
 // prefix of the replies, which one token follows.
 func HolderAsk(bucket string) string   { return fleetPrefix + bucket + ".holders" }
 func HolderReply(bucket string) string { return fleetPrefix + bucket + ".holding." }

@@ -49,7 +49,7 @@ type filler struct {
 }
 
 func (n *node) fill() {
-	x := &filler{node: n, scope: kept.Overlap(kept.PrefixesOf(n.f.Scope()), []string{""})}
+	x := &filler{node: n, scope: kept.PrefixesOf(n.f.Scope())}
 	n.tasks.Add(task.Task{
 		Name: "get rows from peers", Do: x.run, Wake: []*task.Signal{&n.tasks.Changed, &n.announced},
 		Finish: x.search.dropPass,
@@ -106,7 +106,7 @@ func (x *filler) hasDoubt(s *follower.Status) bool {
 	purgeSeen := x.f.PurgeSeen()
 	hasGap := purgeSeen != 0 && purgeSeen != layout.AnyRevision && s.PendingAudit.Why != 0
 	hasMissed := s.Filling || layout.Doubt(s.PendingAudit) != 0 || s.Unconfirmed > 0
-	return (hasMissed || hasGap) && x.keepsRows()
+	return (hasMissed || hasGap) && x.f.KeepsRows()
 }
 
 // pause returns the time until a node that has a doubt asks again.
@@ -124,7 +124,7 @@ func (x *filler) attempt(ctx context.Context) (err error) {
 		if a, err = x.f.BeginAttempt(ctx); err != nil {
 			return err
 		}
-		if !x.keepsRows() && !x.survey.showsEviction {
+		if !x.f.KeepsRows() && !x.survey.showsEviction {
 			break
 		}
 		passes := x.passes.Load()
@@ -152,7 +152,7 @@ func (x *filler) attempt(ctx context.Context) (err error) {
 
 // takeRows asks for what the log's present state does not rule out.
 func (x *filler) takeRows(ctx context.Context, a *follower.Attempt) error {
-	if a.AwaitsRows && !x.keepsRows() {
+	if a.AwaitsRows && !x.f.KeepsRows() {
 		if err := a.NoteEviction(ctx); err != nil {
 			return err
 		}

@@ -60,7 +60,7 @@ func (x *filler) surveyBucket(ctx context.Context) error {
 	go func() {
 		defer close(read)
 		began := time.Now()
-		if !log.Mirror || x.keepsRows() { // the roster is beyond a link that may be down
+		if !log.Mirror || x.f.KeepsRows() { // the roster is beyond a link that may be down
 			within, cancel := context.WithTimeout(ctx, replyTimeout)
 			defer cancel()
 			r, unread = x.readMarkers(within, log)
@@ -95,7 +95,7 @@ func (x *filler) surveyBucket(ctx context.Context) error {
 			return errRetry
 		}
 	}
-	if unread != nil && !x.keepsRows() { // its server is down, which must not stop a fleet that evicts nothing
+	if unread != nil && !x.f.KeepsRows() { // its server is down, which must not stop a fleet that evicts nothing
 		x.Logger.Warn("fold: can't read the roster, so this node assumes that the bucket has never evicted rows",
 			"bucket", x.Bucket, "err", unread)
 	}
@@ -112,7 +112,7 @@ var errRetry = errors.New("the bucket does not answer")
 // checkNothingLacks returns a *lackError if the store must wait.
 func (x *filler) checkNothingLacks(ctx context.Context, a *follower.Attempt) error {
 	mayLack := func(prefix string) bool { return a.Over(prefix).Before != 0 }
-	evicts := x.keepsRows() || x.survey.showsEviction
+	evicts := x.f.KeepsRows() || x.survey.showsEviction
 	if !evicts || !slices.ContainsFunc(x.scope, mayLack) {
 		return nil
 	}
@@ -163,9 +163,7 @@ func (x *filler) takeLastGood(ctx context.Context, a *follower.Attempt) {
 	}
 
 	x.expectDenials()
-	hasTables := func(o *kept.Offer) bool { return x.sharedTables(o) == len(x.f.KeptTables()) }
-	isBest := func(o *kept.Offer) bool { return hasTables(o) && slices.Equal(x.covered(o), x.scope) }
-	offers, _, _ := x.peers().offers(ctx, offerQuestion{Prefixes: x.scope, AsOf: a.AsOf}, isBest)
+	offers, _, _ := x.peers().offers(ctx, offerQuestion{Prefixes: x.scope, AsOf: a.AsOf}, x.coversAll)
 	for _, o := range offers {
 		prefixes := x.covered(o)
 		if x.sharedTables(o) == 0 || len(prefixes) == 0 {

@@ -84,11 +84,6 @@ func (n *node) keptPatterns() (patterns []string) {
 	return patterns
 }
 
-func (n *node) keepsRows() bool {
-	keeps, _ := n.f.KeepsRows()
-	return keeps
-}
-
 // flags returns what a command needs to reach the node's bucket.
 func (n *node) flags() string { return jsapi.FlagText(jsapi.Prefix(n.JS)) }
 
@@ -121,7 +116,7 @@ func (n *node) supplyRows() {
 			"hint", "if no other node does, give its NATS user the role exporter; see `fold permissions --help`")
 	})
 	check := func(context.Context) (task.Next, error) {
-		if n.keepsRows() {
+		if n.f.KeepsRows() {
 			startMarking()
 		}
 		isBarred := n.listen(false)
@@ -145,7 +140,7 @@ func (n *node) listen(isReleased bool) (isBarred bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 
-	s, keeps := n.f.Status(), n.keepsRows()
+	s, keeps := n.f.Status(), n.f.KeepsRows()
 	isReleased = isReleased || (s.Loaded && !s.Hydrated && !s.Resumed && !s.AwaitsRows)
 	isBarred = !isReleased && n.fold.Barred(condition.Export) != nil
 	var g groups

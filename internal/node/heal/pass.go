@@ -74,6 +74,11 @@ func (x *filler) sharedTables(o *kept.Offer) (count int) {
 	return count
 }
 
+// coversAll reports whether the peer has the node's whole scope, and keeps all its tables.
+func (x *filler) coversAll(o *kept.Offer) bool {
+	return slices.Equal(x.covered(o), x.scope) && x.sharedTables(o) == len(x.f.KeptTables())
+}
+
 // wants reports whether any peer could help.
 func (x *filler) wants(a *follower.Attempt) bool {
 	s := x.f.Status()
@@ -137,7 +142,7 @@ func (x *filler) findSources(
 	mayBeMisled := func(o *kept.Offer) bool { return !o.SawEviction && !eviction.Of(log.Retention).Bounded() }
 	isBest := func(o *kept.Offer) bool {
 		isComplete := o.Doubt() == 0 && !mayBeMisled(o) && o.Peer != x.supplier.name
-		return isComplete && slices.Equal(x.covered(o), x.scope) && x.sharedTables(o) == len(x.f.KeptTables())
+		return isComplete && x.coversAll(o)
 	}
 
 	ask := func() {
@@ -290,10 +295,7 @@ func (p *paging) takeKeys(ctx context.Context, keys []string) error {
 			return err
 		}
 
-		answered := len(q.Keys)
-		if page.Last != "" {
-			answered = slices.Index(q.Keys, page.Last) + 1
-		}
+		answered := q.KeysUpTo(page.Last)
 		if answered == 0 {
 			return fmt.Errorf("a peer's page ends with key %q, which it was not asked for", page.Last)
 		}

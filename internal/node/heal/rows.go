@@ -140,7 +140,7 @@ func (p Peers) offers(
 // Offers returns the offers of the nodes that follow all of a scope. It also makes one of each kind ask its own peers,
 // if announces is true.
 func (p Peers) Offers(ctx context.Context, scope kv.Scope, announces bool) ([]*kept.Offer, error) {
-	prefixes := kept.Overlap(kept.PrefixesOf(scope), []string{""})
+	prefixes := kept.PrefixesOf(scope)
 	never := func(*kept.Offer) bool { return false }
 	all, _, err := p.offers(ctx, offerQuestion{Prefixes: prefixes, Announces: announces}, never)
 	isOther := func(o *kept.Offer) bool { return !slices.Equal(kept.Overlap(prefixes, o.Prefixes), prefixes) }

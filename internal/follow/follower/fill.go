@@ -39,6 +39,8 @@ type fillState struct {
 	paging atomic.Int32
 	// wasBounded is true once a max age or a size limit may have evicted rows of the store.
 	wasBounded atomic.Bool
+	// neverEvicted is true if no peer or marker has told a new store of an eviction.
+	neverEvicted atomic.Bool
 }
 
 // loadFill reads the state from the store.
@@ -129,6 +131,14 @@ func (f *Follower) Lack() error {
 		return *why
 	}
 	return nil
+}
+
+// RuleOutEarlierEviction records whether the peers and the markers have told a new store of no eviction.
+func (f *Follower) RuleOutEarlierEviction(isRuledOut bool) { f.fill.neverEvicted.Store(isRuledOut) }
+
+// MayLearnOfEviction reports whether the peers may yet say that the log has evicted rows under earlier settings.
+func (f *Follower) MayLearnOfEviction() bool {
+	return f.Status().AwaitsRows && !f.fill.neverEvicted.Load()
 }
 
 // AwaitFill waits until the peers have been asked for all that the store has missed so far. It fails like WaitSettled,

@@ -61,7 +61,9 @@ func (a *Attempt) BeginPass(offer *kept.Offer, prefixes []string, onlyAdds bool)
 	if takesAll {
 		p.own = p.own.Lose(0, a.AsOf)
 	}
-	p.ListsAll = !onlyAdds && (takesAll || s.Unconfirmed > 0 || s.UnmarkedTo != 0)
+	// Beside a table that drops, an audit marks no key of another service, although that may be stale too.
+	mayHaveStaleRows := s.Unconfirmed > 0 || s.UnmarkedTo != 0 || (!a.AwaitsRows && f.cfg.Tables.Kind != nil)
+	p.ListsAll = !onlyAdds && (takesAll || mayHaveStaleRows)
 	f.fill.paging.Add(1)
 	return p, nil
 }

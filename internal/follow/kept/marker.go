@@ -1,6 +1,7 @@
 package kept
 
 import (
+	"cmp"
 	"regexp"
 	"slices"
 	"time"
@@ -35,6 +36,8 @@ type Marker struct {
 	Oldest uint64 `json:"oldest,string"`
 	// Before is Gaps.Before of the node. Only a node that began earlier can have older rows.
 	Before uint64 `json:"before,string,omitempty"`
+	// Despite is Markers.GivenUp if the node has rows that were given up, and can pass them on. Otherwise it is 0.
+	Despite uint64 `json:"despite,string,omitempty"`
 }
 
 // Markers is what the roster says about one log.
@@ -44,10 +47,55 @@ type Markers struct {
 	GivenUp uint64
 }
 
+// Stands reports whether a marker is of rows that were not given up, or have come back since.
+func (s Markers) Stands(m Marker) bool {
+	return m.Oldest > s.GivenUp || (m.Despite != 0 && m.Despite == s.GivenUp)
+}
+
+// NextGivenUp returns the GivenUp that ends all markers, and covers the rows up to a revision.
+func (s Markers) NextGivenUp(upTo uint64) uint64 {
+	for _, m := range s.All { // a node that has missed updates may have named a revision beyond its rows
+		upTo = max(upTo, m.Oldest, m.Despite+1)
+	}
+	return upTo
+}
+
+// Narrower has the lowest Marker.Oldest for each prefix of some markers.
+type Narrower map[string]uint64
+
+// Within returns the standing markers that are for only a part of some prefixes. A marker for all of them need not
+// stand for the same rows. It would hold back nodes whose keys have no such row, and that no scoped peer can release.
+func (s Markers) Within(t Table, prefixes []string) Narrower {
+	found, shape := Narrower{}, Shape(t.Pattern)
+	for _, m := range s.All {
+		isNarrower := coversAll(prefixes, m.Prefixes) && !coversAll(m.Prefixes, prefixes)
+		if isNarrower && m.Table == shape && s.Stands(m) {
+			for _, prefix := range m.Prefixes {
+				found[prefix] = min(cmp.Or(found[prefix], m.Oldest), m.Oldest)
+			}
+		}
+	}
+	return found
+}
+
+// StandFor reports whether one of the markers stands for a row.
+func (n Narrower) StandFor(key string, revision uint64) bool {
+	for end := len(key); end > 0 && len(n) > 0; end-- {
+		if oldest, found := n[key[:end]]; found && oldest <= revision {
+			return true
+		}
+	}
+	return false
+}
+
+func coversAll(prefixes, others []string) bool {
+	return !slices.ContainsFunc(others, func(other string) bool { return !covers(prefixes, other) })
+}
+
 // Standing returns the markers of a table that concern some prefixes.
 func (s Markers) Standing(t Table, prefixes []string) (found []Marker) {
 	for _, m := range s.All {
-		if m.Table == Shape(t.Pattern) && m.Oldest > s.GivenUp && len(Overlap(m.Prefixes, prefixes)) > 0 {
+		if m.Table == Shape(t.Pattern) && s.Stands(m) && len(Overlap(m.Prefixes, prefixes)) > 0 {
 			found = append(found, m)
 		}
 	}
@@ -75,15 +123,15 @@ func (m Marker) IsMet(scope []string, missed Missed) bool {
 
 // MayBeEndedBy reports whether a store would have each row that the marker stands for.
 func (m Marker) MayBeEndedBy(scope []string, missed Missed) bool {
-	isOutside := func(prefix string) bool { return !covers(scope, prefix) }
-	return !slices.ContainsFunc(m.Prefixes, isOutside) && missed.UpTo(m.Prefixes) < m.Oldest
+	return coversAll(scope, m.Prefixes) && missed.UpTo(m.Prefixes) < m.Oldest
 }
 
 // Unmarked returns the prefixes of a table in a store's scope for which no marker says as much as the store could.
-func (s Markers) Unmarked(t Table, scope []string, missed Missed) []string {
+// The store disregards its rows up to the revision ignored.
+func (s Markers) Unmarked(t Table, scope []string, missed Missed, ignored uint64) []string {
 	standing := s.Standing(t, scope)
 	return slices.DeleteFunc(Overlap(scope, []string{t.Prefix}), func(prefix string) bool {
-		before := max(missed.Over(prefix).Before, s.GivenUp)
+		before := max(missed.Over(prefix).Before, ignored)
 		return slices.ContainsFunc(standing, func(m Marker) bool {
 			return covers(m.Prefixes, prefix) && min(m.Before, m.Oldest-1) <= before
 		})

@@ -85,7 +85,7 @@ func TestUnmarked(t *testing.T) {
 		missed  Missed
 		want    []string
 	}{
-		"another table's marker":       {Marker{"order.*", allKeys, 10, 0}, 0, allKeys, Missed{}, allUsers},
+		"another table's marker":       {Marker{"order.*", allKeys, 10, 0, 0}, 0, allKeys, Missed{}, allUsers},
 		"a scope without the table":    {Marker{}, 0, []string{"order."}, Missed{}, nil},
 		"marked":                       {userMarker(allUsers, 10, 0), 0, both, Missed{}, nil},
 		"marked in part of the scope":  {userMarker(inEU, 10, 0), 0, both, Missed{}, inUS},
@@ -95,7 +95,7 @@ func TestUnmarked(t *testing.T) {
 		"older rows were given up":     {userMarker(allUsers, 10, 5), 5, allKeys, Missed{}, nil},
 		"the marker was given up":      {userMarker(allUsers, 10, 0), 10, allKeys, Missed{}, allUsers},
 	} {
-		got := Markers{All: []Marker{c.marker}, GivenUp: c.givenUp}.Unmarked(users, c.scope, c.missed)
+		got := Markers{All: []Marker{c.marker}, GivenUp: c.givenUp}.Unmarked(users, c.scope, c.missed, c.givenUp)
 		checkEqual(t, name, append([]string(nil), got...), c.want)
 	}
 }
@@ -118,7 +118,7 @@ func TestNewMarkerIsMetByItsStoreAndThoseThatItFills(t *testing.T) {
 		checkEqual(t, name+": met by itself", m.IsMet(allKeys, c.missed), true)
 		checkEqual(t, name+": met by a new store", m.IsMet(allKeys, fresh), false)
 		checkEqual(t, name+": met after a pass", m.IsMet(allKeys, fresh.Filled(allKeys, allKeys, c.missed, 30)), true)
-		checkEqual(t, name+": left unmarked", len(Markers{All: []Marker{m}}.Unmarked(users, allKeys, c.missed)), 0)
+		checkEqual(t, name+": left unmarked", len(Markers{All: []Marker{m}}.Unmarked(users, allKeys, c.missed, 0)), 0)
 	}
 
 	both := []string{"user.us.", "user.eu."}

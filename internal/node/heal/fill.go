@@ -171,12 +171,16 @@ func (x *filler) takeRows(ctx context.Context, a *follower.Attempt) error {
 	if err := x.askPeers(ctx, a, log); err != nil {
 		return err
 	}
-	// Without this, one overwrite in a new bucket would make its first nodes report missing rows.
-	isFirstNode := a.AwaitsRows && x.search.isAlone && !x.survey.showsEviction
-	if isFirstNode && eviction.TooYoungToEvict(log) {
+	if x.isFirstNode(a, log) {
 		return a.Narrow(ctx, 0)
 	}
 	return nil
+}
+
+// isFirstNode reports whether nothing suggests that a young log has evicted a row. Without this rule, one overwrite in
+// a new bucket would make its first nodes report missing rows.
+func (x *filler) isFirstNode(a *follower.Attempt, log kv.LogInfo) bool {
+	return a.AwaitsRows && x.search.isAlone && !x.survey.showsEviction && eviction.TooYoungToEvict(log)
 }
 
 // evictedUpTo returns a revision after which the log has evicted nothing.

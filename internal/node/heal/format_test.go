@@ -134,6 +134,7 @@ func TestFormatOfMarkers(t *testing.T) {
 	log := testkit.Value(e.Log.Info(ctx))
 	r := testkit.Value(readRoster(ctx, e.JS, log, func(string) bool { return true }))
 	marker := kept.Marker{Table: "route.*.*", Prefixes: []string{"route.a.", "route.b."}, Oldest: 7, Before: 2}
+	marker.Despite = 8
 	testkit.Must(t, r.write(ctx, marker))
 	marked := testkit.Value(ReadMarked(ctx, e.JS, log))
 	testkit.Must(t, marked.GiveUp(ctx, 9))
@@ -141,7 +142,7 @@ func TestFormatOfMarkers(t *testing.T) {
 	bucket, prefix := testkit.Value(e.JS.KeyValue(ctx, "edge-fleet")), fmt.Sprint("_fold.kept.", r.log, ".")
 	for key, want := range map[string]string{
 		"c620b4b2aa3a.p726f7574652e.c8059e0b7292": `{"table":"route.*.*","prefixes":["route.a.","route.b."],` +
-			`"oldest":"7","before":"2"}`,
+			`"oldest":"7","before":"2","despite":"8"}`,
 		"given-up": "9",
 	} {
 		stored, err := bucket.Get(ctx, prefix+key)

@@ -164,7 +164,8 @@ func (e *HeldError) Hint() string {
 	const otherwise = "; to start without them, stop those nodes first"
 	recovery := "`fold recover \"$STORE\"" + e.flags + "` with the directory of such a node"
 	if e.Exists {
-		return "to keep the rows, run " + recovery + ", or write them again if the nodes are in memory" + otherwise
+		return "to keep the rows, run " + recovery + "; if the nodes are in memory, write the rows again with " +
+			"fold apply, or from a node with Config.Repair.AdoptNewLog" + otherwise
 	}
 	return "to keep the rows, run `fold bucket create " + e.Bucket + e.flags + "` with its earlier settings, " +
 		"and then " + recovery + otherwise

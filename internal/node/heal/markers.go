@@ -150,7 +150,7 @@ func ReadMarked(ctx context.Context, js jetstream.JetStream, log kv.LogInfo) (Ma
 
 	marked := Marked{roster: r}
 	for _, m := range r.All {
-		if m.Oldest > r.GivenUp && !slices.Contains(marked.Tables, m.Table) {
+		if r.Stands(m) && !slices.Contains(marked.Tables, m.Table) {
 			marked.Tables = append(marked.Tables, m.Table)
 		}
 	}
@@ -161,8 +161,5 @@ func ReadMarked(ctx context.Context, js jetstream.JetStream, log kv.LogInfo) (Ma
 // GiveUp lets new nodes start without the evicted rows up to a revision. m must have a table.
 func (m Marked) GiveUp(ctx context.Context, upTo uint64) error {
 	r := m.roster
-	for _, marker := range r.All { // a node that has missed updates may have named a revision beyond its rows
-		upTo = max(upTo, marker.Oldest)
-	}
-	return r.put(ctx, markerPrefix(r.log)+givenUpKey, strconv.AppendUint(nil, upTo, 10))
+	return r.put(ctx, markerPrefix(r.log)+givenUpKey, strconv.AppendUint(nil, r.NextGivenUp(upTo), 10))
 }

@@ -3,7 +3,9 @@ package heal
 import (
 	"context"
 	"errors"
+	"maps"
 	"math"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -67,8 +69,10 @@ type marking struct {
 	readAt         time.Time
 	updates, bytes uint64
 
-	// givenUp is that of the last check.
-	givenUp uint64
+	// markers are those of the last check. The rows up to the revision ignored get none: they were given up, and the
+	// node could not pass them on.
+	markers kept.Markers
+	ignored uint64
 
 	checkAt, restUntil time.Time
 	failures           int
@@ -86,7 +90,27 @@ type markingBasis struct {
 // markRows adds the task.
 func (n *node) markRows() {
 	m := &marking{node: n}
-	n.tasks.Add(task.Task{Name: "mark kept rows", Do: m.run, Wake: []*task.Signal{&n.tasks.Changed, &n.tasks.Committed}})
+	n.tasks.Add(task.Task{
+		Name: "mark kept rows", Do: m.run, Wake: []*task.Signal{&n.tasks.Changed, &n.tasks.Committed}, Finish: m.finish,
+	})
+}
+
+// finish makes a last check if a marker's oldest row has been written since the one before. The node may be the only
+// one, and its successor would wait for rows that the log has.
+func (m *marking) finish() {
+	s := m.f.Status()
+	isOutdated := func(row *oldestRow) bool { return row.isAtRisk && !m.isUnchanged(row) }
+	if s.IsWatching() && !s.Filling && slices.ContainsFunc(slices.Collect(maps.Values(m.oldest)), isOutdated) {
+		ctx, cancel := context.WithTimeout(context.Background(), replyTimeout)
+		defer cancel()
+		log, now := m.reading(ctx, &s)
+		_ = m.check(ctx, log, now) // the marker stays, as after a kill
+	}
+}
+
+func (m *marking) isUnchanged(row *oldestRow) bool {
+	now, found, err := store.RowHeader(m.f.Store(), row.key)
+	return err == nil && found && now.Version.Seq() == row.revision
 }
 
 func (m *marking) run(ctx context.Context) (task.Next, error) {
@@ -195,9 +219,19 @@ func (m *marking) check(ctx context.Context, log kv.LogInfo, now time.Time) erro
 		return err
 	}
 
+	var ignored uint64
+	if m.supplier.isDenied() {
+		ignored = r.GivenUp
+	}
+	isGone := func(earlier kept.Marker) bool { return r.records[markerKey(r.log, earlier)].Revision == 0 }
+	if ignored != m.ignored || r.GivenUp != m.markers.GivenUp || slices.ContainsFunc(m.markers.All, isGone) {
+		m.oldest = nil // the scans have left out other rows than they would now
+	}
+	m.markers, m.ignored = r.Markers, ignored
+
 	c := &markerCheck{marking: m, roster: r, log: log, now: now, own: own, needed: map[string]*oldestRow{}}
 	for _, t := range m.f.KeptTables() {
-		err = errors.Join(err, c.writeMissing(ctx, t), c.removeEnded(ctx, t))
+		err = errors.Join(err, c.writeMissing(ctx, t), c.revise(ctx, t))
 	}
 	m.oldest = c.needed
 	if c.hasEvicted {
@@ -222,7 +256,7 @@ type markerCheck struct {
 }
 
 func (c *markerCheck) writeMissing(ctx context.Context, t kept.Table) error {
-	for _, prefixes := range chunksOf(c.roster.Unmarked(t, c.own.Prefixes, c.own.Missed)) {
+	for _, prefixes := range chunksOf(c.roster.Unmarked(t, c.own.Prefixes, c.own.Missed, c.ignored)) {
 		row, err := c.oldestOf(ctx, t, prefixes)
 		if err != nil {
 			return err
@@ -238,30 +272,39 @@ func (c *markerCheck) writeMissing(ctx context.Context, t kept.Table) error {
 		case c.roster.set == nil:
 			return errNoRoster
 		}
-		if err := c.roster.write(ctx, kept.NewMarker(t, prefixes, row.revision, c.own.Missed)); err != nil {
+		marker := kept.NewMarker(t, prefixes, row.revision, c.own.Missed)
+		if marker.Oldest <= c.roster.GivenUp {
+			marker.Despite = c.roster.GivenUp
+		}
+		if err := c.roster.write(ctx, marker); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (c *markerCheck) removeEnded(ctx context.Context, t kept.Table) error {
+// revise removes the markers that stand for no row, and raises those whose oldest row has been written again.
+func (c *markerCheck) revise(ctx context.Context, t kept.Table) error {
 	for _, marker := range c.roster.Standing(t, c.own.Prefixes) {
-		hasEnded := marker.MayBeEndedBy(c.own.Prefixes, c.own.Missed)
-		if hasEnded {
-			row, err := c.oldestOf(ctx, t, marker.Prefixes)
-			if err == nil && !row.isAtRisk {
-				err = c.lookUp(ctx, row)
-			}
-			if err != nil {
-				return err
-			}
-			hasEnded = !row.isAtRisk
+		if !marker.MayBeEndedBy(c.own.Prefixes, c.own.Missed) || marker.Oldest <= c.ignored {
+			c.hasEvicted = true
+			continue
 		}
 
-		if !hasEnded {
-			c.hasEvicted = true
-		} else if err := c.roster.remove(ctx, marker); err != nil {
+		row, err := c.oldestOf(ctx, t, marker.Prefixes)
+		if err == nil && !row.isAtRisk {
+			err = c.lookUp(ctx, row)
+		}
+		c.hasEvicted = c.hasEvicted || row.isAtRisk
+		switch {
+		case err != nil:
+		case !row.isAtRisk:
+			err = c.roster.remove(ctx, marker)
+		case row.revision > marker.Oldest: // otherwise the overwrite would look like that row's eviction
+			marker.Oldest = row.revision
+			err = c.roster.write(ctx, marker)
+		}
+		if err != nil {
 			return err
 		}
 	}
@@ -292,19 +335,18 @@ func (c *markerCheck) oldestOf(ctx context.Context, t kept.Table, prefixes []str
 	c.needed[name] = row
 
 	holds := isKnown && !row.isAtRisk && !kept.AtRisk(row.revision, row.written, c.log, c.now)
-	if isKnown && row.key != "" && row.revision > c.roster.GivenUp {
-		now, found, err := store.RowHeader(c.f.Store(), row.key)
-		isUnchanged := err == nil && found && now.Version.Seq() == row.revision
-		holds = isUnchanged && (holds || row.isAtRisk)
+	if isKnown && row.key != "" {
+		isMarkedElsewhere := c.markers.Within(t, prefixes).StandFor(row.key, row.revision)
+		holds = (holds || row.isAtRisk) && c.isUnchanged(row) && !isMarkedElsewhere
 	}
-	c.givenUp = c.roster.GivenUp
 	if holds {
 		return row, nil
 	}
 	return row, c.scan(ctx, row, c.log, c.now)
 }
 
-// scan finds the oldest row again. It leaves out those that were given up, or that end with a TTL of their own.
+// scan finds the oldest row again. It leaves out those that are ignored, that a narrower marker stands for, or that end
+// with a TTL of their own.
 func (m *marking) scan(ctx context.Context, row *oldestRow, log kv.LogInfo, now time.Time) (err error) {
 	// A row that the node has yet to overwrite would look evicted. If so, a later check removes its marker.
 	within, cancel := context.WithTimeout(ctx, catchUpWait)
@@ -318,17 +360,18 @@ func (m *marking) scan(ctx context.Context, row *oldestRow, log kv.LogInfo, now 
 	}
 	defer func() { err = errors.Join(err, snap.Close()) }()
 
-	policy := eviction.Of(log.Retention)
+	policy, narrower := eviction.Of(log.Retention), m.markers.Within(row.table, row.prefixes)
 	found := oldestRow{table: row.table, prefixes: row.prefixes, revision: math.MaxUint64}
 	visit := func(storeKey, raw []byte) (bool, error) {
 		r, err := store.ParseRecord(raw)
 		revision := max(r.Version.Seq(), 1)
-		if err != nil || revision >= found.revision || revision <= m.givenUp {
+		if err != nil || revision >= found.revision || revision <= m.ignored {
 			return true, err
 		}
 		key := store.NATSKey(storeKey)
 		ttl, err := store.TTLOf(snap, key, r.Version.Seq())
-		if row.table.Owns(key) && !policy.EndedByTTL(ttl, now.Sub(time.Unix(0, r.UnixNano))) {
+		isKept := row.table.Owns(key) && !policy.EndedByTTL(ttl, now.Sub(time.Unix(0, r.UnixNano)))
+		if isKept && !narrower.StandFor(key, revision) {
 			found.key, found.revision, found.written = key, revision, r.UnixNano
 		}
 		return true, err

@@ -40,6 +40,8 @@ type survey struct {
 	heldAt time.Time
 	// showsEviction is true if a marker or a peer says that the bucket has evicted rows, whatever its settings are.
 	showsEviction bool
+	// isMarked is true if a marker says so of one of the node's tables.
+	isMarked bool
 }
 
 // surveyBucket asks for holders and reads the markers, unless that has been done for this bucket. It returns why the
@@ -72,7 +74,8 @@ func (x *filler) surveyBucket(ctx context.Context) error {
 	reply, replied := askHolders(asking, x.JS.Conn(), x.Bucket, x.Domains(), created)
 	<-read
 
-	if replied && reply == holdsLost {
+	// A node that takes any new bucket as it is may be the one that refills it.
+	if replied && reply == holdsLost && x.f.KeepsRowsOfLostBucket() {
 		s.heldAt = time.Now()
 	}
 	// A holder may be reconnecting.
@@ -101,8 +104,9 @@ func (x *filler) surveyBucket(ctx context.Context) error {
 	}
 
 	isMarked := func(t kept.Table) bool { return len(r.Standing(t, x.scope)) > 0 }
-	*s = survey{log: created}
-	s.showsEviction = reply == keepsEvicted || slices.ContainsFunc(x.f.KeptTables(), isMarked)
+	*s = survey{log: created, isMarked: slices.ContainsFunc(x.f.KeptTables(), isMarked)}
+	s.showsEviction = s.isMarked || reply == keepsEvicted
+	x.f.RuleOutEarlierEviction(!s.showsEviction)
 	return nil
 }
 
@@ -220,6 +224,6 @@ func (e *lackError) Hint() string {
 		giveUp = "start this node again with an empty directory"
 	}
 	return "to keep the rows, " + keep + ", or run `fold confirm \"$STORE\"" + e.flags + "` with the directory of a " +
-		"stopped node or a restored backup; to give them up, " + giveUp + "; if rows should end when the bucket " +
-		"evicts them, set on_age_out: ON_AGE_OUT_DROP on their tables"
+		"stopped node that has them, or of an imported backup; to give them up, " + giveUp +
+		"; if rows should end when the bucket evicts them, set on_age_out: ON_AGE_OUT_DROP on their tables"
 }

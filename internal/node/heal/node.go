@@ -120,7 +120,8 @@ func (n *node) supplyRows() {
 			startMarking()
 		}
 		isBarred := n.listen(false)
-		if hasEvicted := n.hasEvicted.Load(); n.supplier.renew(hasEvicted) && hasEvicted {
+		hasEvicted := n.hasEvicted.Load()
+		if n.supplier.renew(hasEvicted) && hasEvicted {
 			warnOfRole()
 		}
 		if isBarred { // not every condition ends with a signal

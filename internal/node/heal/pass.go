@@ -32,7 +32,7 @@ var errSilence = errors.New("a node may have them, but does not answer")
 
 // search is what a node remembers of its questions to the peers.
 type search struct {
-	// failure is why the last attempt has left rows that a peer may have, or nil. isAlone is true if there was none.
+	// failure is why the last attempt has left rows that a peer may have, or nil. isAlone is true if none replied.
 	failure error
 	isAlone bool
 	// offeredAt is when a peer last offered something of use, and deniedAt when the user was last not allowed to ask.
@@ -99,7 +99,7 @@ func (x *filler) askPeers(ctx context.Context, a *follower.Attempt, log kv.LogIn
 
 	for fruitless := 0; fruitless < fruitlessRounds && x.wants(a); fruitless++ {
 		sources, err := x.findSources(ctx, a, log, fruitless == 0)
-		s.isAlone = s.isAlone && len(sources) == 0 && err == nil
+		s.isAlone = s.isAlone && len(sources) == 0 && (err == nil || err == errSilence)
 		for _, peer := range sources {
 			if !x.isOfUse(a, peer) {
 				continue
@@ -124,7 +124,7 @@ func (x *filler) askPeers(ctx context.Context, a *follower.Attempt, log kv.LogIn
 		case isOutOfReach(err):
 			s.deniedAt = time.Now()
 			return nil
-		case err == nil:
+		case err == nil, x.isFirstNode(a, log): // it may be only a tool that listens to all subjects
 			return nil
 		}
 	}
@@ -156,7 +156,10 @@ func (x *filler) findSources(
 			switch {
 			case o.Peer == x.supplier.name:
 			case o.Error != "":
-				x.search.offeredAt, err = time.Now(), errors.New(o.Error)
+				err = errors.New(o.Error)
+				if x.search.offeredAt.IsZero() { // a peer that lags for good must not hold a node for good
+					x.search.offeredAt = time.Now()
+				}
 			case !mayBeMisled(o):
 				sources = append(sources, source{Offer: o})
 			}
@@ -221,6 +224,10 @@ func (x *filler) takeFrom(ctx context.Context, a *follower.Attempt, peer source,
 
 	p.peer, pages = peer, p.pages
 	err := p.run(ctx)
+	if err == nil && !p.hasOwnRow && x.mayDenyRows(a, peer) {
+		s.dropPass()
+		return 0, nil
+	}
 	if err == nil {
 		err = p.pass.Finish(ctx)
 	}
@@ -236,6 +243,12 @@ func (x *filler) takeFrom(ctx context.Context, a *follower.Attempt, peer source,
 	return p.pages - pages, a.Refresh(ctx)
 }
 
+// mayDenyRows reports whether a peer proves nothing by listing no row of the node's tables. Another service may not
+// send them in the earlier release, or may once have dropped them.
+func (x *filler) mayDenyRows(a *follower.Attempt, peer source) bool {
+	return peer.old != nil || (a.AwaitsRows && x.survey.isMarked && x.sharedTables(peer.Offer) == 0)
+}
+
 // paging is how far a pass has come.
 type paging struct {
 	*filler
@@ -247,6 +260,8 @@ type paging struct {
 	// bytes is the size of the next page.
 	bytes, pages  int
 	began, logged time.Time
+	// hasOwnRow is true once a page has listed a row of one of the node's kept tables.
+	hasOwnRow bool
 }
 
 func (x *filler) newPaging(pass *follower.Pass, prefixes []string, log kv.LogInfo) *paging {
@@ -274,6 +289,7 @@ func (p *paging) run(ctx context.Context) error {
 		}
 
 		p.pages++
+		p.hasOwnRow = p.hasOwnRow || slices.ContainsFunc(page.Rows, p.isOwn)
 		p.next.After = page.Last
 		if page.Last == "" {
 			p.prefixes = p.prefixes[1:]
@@ -284,6 +300,10 @@ func (p *paging) run(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+func (x *filler) isOwn(row kept.PageRow) bool {
+	return slices.ContainsFunc(x.f.KeptTables(), func(t kept.Table) bool { return t.Owns(row.Key) })
 }
 
 // takeKeys takes the rows with some keys.

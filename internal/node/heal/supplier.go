@@ -136,6 +136,13 @@ func (s *supplier) subject(series string, log int64, group string) string {
 	return subjectOf(s.bucket, series, log, group)
 }
 
+// isDenied reports whether the user may not join the groups.
+func (s *supplier) isDenied() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.offers.isDenied()
+}
+
 // renew is membership.renew for all groups. It reports whether the user may not join them.
 func (s *supplier) renew(insists bool) (isDenied bool) {
 	s.mu.Lock()

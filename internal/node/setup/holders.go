@@ -10,7 +10,7 @@ import (
 )
 
 // holderFindings reports a bucket that was re-created and has not been recovered, as far as a running node says so.
-func (b *Bucket) holderFindings(ctx context.Context, info *jetstream.StreamInfo) []Finding {
+func (b *Bucket) holderFindings(ctx context.Context, info *jetstream.StreamInfo, level Level) []Finding {
 	domains := heal.Domains{Named: b.domain(), OfServer: b.js.Conn().ConnectedDomain()}
 	err := heal.CheckNoHolder(ctx, b.js, b.name, domains, info.Created.UnixNano())
 	held, isHeld := errors.AsType[*heal.HeldError](err)
@@ -18,5 +18,5 @@ func (b *Bucket) holderFindings(ctx context.Context, info *jetstream.StreamInfo)
 		return nil
 	}
 	const text = "was re-created, and a running node holds the rows of the earlier one, so new nodes wait"
-	return []Finding{b.finding(Problem, "holders", held.Hint(), text)}
+	return []Finding{b.finding(level, "holders", held.Hint(), text)}
 }

@@ -78,7 +78,7 @@ func TestANewNodeWaitsUntilTheRowsOfAHolderInMemoryAreWrittenAgain(t *testing.T)
 	withLastingRows(t, fold.InMemory(), func(f *plainFleet, holder *itemDB) {
 		f.recreate()
 		n := f.begin(f.TempDir())
-		n.wantWaiting(append(heldTexts, "write them again")...)
+		n.wantWaiting(append(heldTexts, "write the rows again")...)
 
 		for _, key := range []string{"item.a.0", "item.a.1", "item.a.2"} {
 			f.putRaw(key, `{"stamp":"again"}`)

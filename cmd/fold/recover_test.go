@@ -287,7 +287,9 @@ func TestRecoverKeepsTheLastGoodValueOfAnotherNode(t *testing.T) {
 	f := ordinaryFleet(t)
 	older := f.add("older", "")
 	f.raw(t, "route.a.1", "\xff")
+	f.stop(older) // otherwise it would pass the last good value on
 	younger := f.add("younger", "")
+	f.start(older)
 	f.catchUp(older, younger)
 	f.recreate()
 

@@ -89,6 +89,7 @@ func TestConfirmRefusesTheStalerNode(t *testing.T) {
 	testkit.Must(t, further.Close())
 	testkit.Must(t, b.write(ctx, overrun))
 
+	staler.isMute = true // otherwise it would get the delete from its peer
 	b.doubt(staler, further)
 	staler.awaitRoster(t)
 	further.awaitRoster(t)

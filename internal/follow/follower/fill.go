@@ -27,6 +27,8 @@ type fillState struct {
 	awaits, releasing bool
 	// settled is the highest settled revision that was committed. No later loss is of an earlier revision.
 	settled uint64
+	// declined has the revisions of the rows that passes have declined. After a restart, one more pass finds them.
+	declined kept.Revisions
 	// triedTo is Attempt.AsOf of the last attempt that has ended.
 	triedTo uint64
 	// epoch changes when record starts over, which voids a running attempt. restored is true while that is due.
@@ -74,6 +76,7 @@ func (f *Follower) lackPath() string { return store.SidePath(f.cfg.Store.Info().
 // startOver replaces what the store has missed, since its rows now have another origin.
 func (s *fillState) startOver(missed kept.Missed) {
 	s.record, s.settled, s.triedTo, s.restored = kept.Record{Missed: missed}, 0, 0, false
+	s.declined = nil
 	s.epoch++
 }
 
@@ -166,6 +169,7 @@ type Attempt struct {
 	AsOf uint64
 	// Record is what the store has missed, as of the last call.
 	kept.Record
+	declined kept.Revisions
 	// AwaitsRows is that of Status, and PurgeSeen that of layout.Facts, if a peer can end it.
 	AwaitsRows bool
 	PurgeSeen  uint64
@@ -218,7 +222,7 @@ func (a *Attempt) change(ctx context.Context, isFirst bool, do func() machine.In
 			return nil
 		}
 		in := do()
-		a.Record = f.fill.record
+		a.Record, a.declined = f.fill.record, f.fill.declined
 		done <- nil
 		return in
 	})
@@ -260,6 +264,11 @@ func (a *Attempt) NoteEviction(ctx context.Context) error {
 		a.f.fill.wasBounded.Store(true)
 		return machine.RetentionRead{Evicted: true, AuditReasons: kv.AuditListing, Head: a.AsOf}
 	})
+}
+
+// Filled is that of kept.Missed, but allows for the rows that the store would decline again.
+func (a *Attempt) Filled(scope, prefixes []string, theirs kept.Missed, asOf uint64) kept.Missed {
+	return a.Missed.Filled(scope, prefixes, theirs.Declined(a.declined, prefixes, asOf), asOf)
 }
 
 // IsCurrent reports whether the store has missed nothing since the attempt began, as of the last call.

@@ -36,6 +36,9 @@ type Pass struct {
 	prefixes []string
 	// own is what the store may have missed, and theirs what the peer may have.
 	own, theirs kept.Missed
+	// trustsCursor is true if the store may decline rows that its cursor has passed. outdated has their revisions.
+	trustsCursor bool
+	outdated     kept.Revisions
 	// leftUnchecked is true if a row is left that an audit must mark.
 	leftUnchecked bool
 	// confirming is nil unless the rows come from a confirmation that the store has not taken.
@@ -61,6 +64,7 @@ func (a *Attempt) BeginPass(offer *kept.Offer, prefixes []string, onlyAdds bool)
 	if takesAll {
 		p.own = p.own.Lose(0, a.AsOf)
 	}
+	p.trustsCursor = !takesAll && !a.AwaitsRows
 	// Beside a table that drops, an audit marks no key of another service, although that may be stale too.
 	mayHaveStaleRows := s.Unconfirmed > 0 || s.UnmarkedTo != 0 || (!a.AwaitsRows && f.cfg.Tables.Kind != nil)
 	p.ListsAll = !onlyAdds && (takesAll || mayHaveStaleRows)
@@ -106,6 +110,9 @@ func (p *Pass) Settle(ctx context.Context, q *kept.PageQuestion, page *kept.Page
 	defer func() { err = errors.Join(err, snap.Close()) }()
 
 	x := &pageSettler{Pass: p, snap: snap, status: f.Status(), pending: &pageChanges{asOf: page.Settled}}
+	if x.passedTo, err = p.passedBeforeLoss(snap); err != nil {
+		return nil, err
+	}
 	for i := range page.Rows {
 		row := &page.Rows[i]
 		own, found, err := store.RowHeader(snap, row.Key)
@@ -124,12 +131,25 @@ func (p *Pass) Settle(ctx context.Context, q *kept.PageQuestion, page *kept.Page
 	return x.bare, x.flush(ctx)
 }
 
+// passedBeforeLoss returns the store's cursor from just before its present doubt began, or 0 if that does not count.
+func (p *Pass) passedBeforeLoss(snap store.Snapshot) (uint64, error) {
+	if !p.trustsCursor {
+		return 0, nil
+	}
+	passed, err := layout.ReadPassed(snap)
+	return passed.CompleteTo, err
+}
+
 // Finish records that the store has had all pages.
 func (p *Pass) Finish(ctx context.Context) error {
 	f, scope := p.f, kept.PrefixesOf(p.f.cfg.Scope)
 	err := p.change(ctx, false, func() machine.Input {
 		r := &f.fill.record
-		r.Missed, r.Shown = r.AfterPass(scope, p.prefixes, p.offer.Missed, p.AsOf), false
+		for _, revisions := range p.outdated {
+			f.fill.declined = f.fill.declined.With(revisions)
+		}
+		theirs := p.offer.Missed.Declined(f.fill.declined, p.prefixes, p.AsOf)
+		r.Missed, r.Shown = r.AfterPass(scope, p.prefixes, theirs, p.AsOf), false
 		coversScope := slices.Equal(p.prefixes, scope)
 		isChecked := p.ListsAll && coversScope && !p.leftUnchecked
 		if p.confirming != nil && coversScope {
@@ -163,6 +183,8 @@ type pageSettler struct {
 	status  Status
 	pending *pageChanges
 	bare    []string
+	// passedTo is the result of passedBeforeLoss.
+	passedTo uint64
 }
 
 // settleUnlisted settles the store's rows in the page's range that the page lacks.
@@ -200,7 +222,12 @@ func (x *pageSettler) settle(ctx context.Context, key string, own store.Record, 
 		seen.Peer, seen.PeerUnconfirmed = protocol.KeyState{Present: true, Revision: row.Revision}, row.Unconfirmed
 	}
 	if !found {
-		seen.MissedPeers = x.own.Over(key).Revisions.Has(seen.Peer.Revision)
+		gaps, revision := x.own.Over(key), seen.Peer.Revision
+		seen.MissedPeers = gaps.Revisions.Has(revision)
+		seen.PassedPeers = gaps.Before < revision && revision <= x.passedTo
+		if seen.Declines() {
+			x.outdated = x.outdated.With(kept.Range{After: revision - 1, UpTo: revision})
+		}
 	} else if seen.Peer != seen.Own {
 		seen.PeerMissedOwn = x.theirs.Over(key).Revisions.Has(seen.Own.Revision)
 	}

@@ -195,6 +195,16 @@ func (m Missed) AfterPass(scope, prefixes []string, theirs Missed, asOf uint64) 
 	return filled
 }
 
+// Declined returns what a peer counts as having missed, for a store that has declined the rows of some revisions. The
+// peer can't settle those if it has missed a later one up to asOf. See Seen.Declines.
+func (m Missed) Declined(revisions Revisions, prefixes []string, asOf uint64) Missed {
+	last := m.EvictedUpTo(asOf).UpTo(prefixes)
+	for _, r := range revisions {
+		m = m.Lose(r.After, min(r.UpTo, last))
+	}
+	return m
+}
+
 // Equal reports whether both say the same in the same form.
 func (m Missed) Equal(other Missed) bool {
 	samePart := func(a, b Part) bool { return a.equal(b.Gaps) && slices.Equal(a.Prefixes, b.Prefixes) }

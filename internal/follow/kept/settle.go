@@ -11,6 +11,10 @@ import "github.com/typedfold/fold/runtime/protocol"
 //
 // The peer has received revision 5 and has no row a, so it has applied a delete, and this store removes the row. In the
 // same way this store knows that b was deleted, so it does not take the peer's row.
+//
+// What a store may have missed begins at its settled revision, which can be minutes behind its cursor. If it has no row
+// for a value in between, it has applied a delete, or has skipped the value because that was outdated already. So it
+// does not take such a row from a peer that doubts it.
 
 // Seen is what is known about one key. The store must have applied all that the peer had.
 type Seen struct {
@@ -20,8 +24,16 @@ type Seen struct {
 	// MissedPeers is true if the store may have missed the revision of the peer's row, and PeerMissedOwn if the peer
 	// may have missed that of the store's row.
 	MissedPeers, PeerMissedOwn bool
+	// PassedPeers is true if the store's cursor had passed the revision of the peer's row before the loss.
+	PassedPeers bool
 	// ListsAll is true if the page would have any row of the peer.
 	ListsAll bool
+}
+
+// Declines reports whether the store goes without a row that it may have missed, since the row is outdated. Its
+// revision must still count as missed. Otherwise the peer would take the row for deleted, which it may not be.
+func (s Seen) Declines() bool {
+	return !s.Own.Present && s.Peer.Present && s.MissedPeers && s.PassedPeers && s.PeerUnconfirmed
 }
 
 // Verdict is what a page does to a key.
@@ -41,7 +53,7 @@ const (
 // Settle returns the verdict on a key.
 func Settle(s Seen) Verdict {
 	switch {
-	case !s.Own.Present && s.Peer.Present && s.MissedPeers:
+	case !s.Own.Present && s.Peer.Present && s.MissedPeers && !s.Declines():
 		return Take
 	case !s.Own.Present:
 		return Leave

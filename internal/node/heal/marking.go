@@ -100,7 +100,8 @@ func (n *node) markRows() {
 func (m *marking) finish() {
 	s := m.f.Status()
 	isOutdated := func(row *oldestRow) bool { return row.isAtRisk && !m.isUnchanged(row) }
-	if s.IsWatching() && !s.Filling && slices.ContainsFunc(slices.Collect(maps.Values(m.oldest)), isOutdated) {
+	isCurrent := s.WatchErr == nil && !s.LogChanged() && !s.Filling && m.JS.Conn().IsConnected()
+	if isCurrent && slices.ContainsFunc(slices.Collect(maps.Values(m.oldest)), isOutdated) {
 		ctx, cancel := context.WithTimeout(context.Background(), replyTimeout)
 		defer cancel()
 		log, now := m.reading(ctx, &s)

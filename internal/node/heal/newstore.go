@@ -137,12 +137,19 @@ func (x *filler) checkNothingLacks(ctx context.Context, a *follower.Attempt) err
 
 	isGivenUp := r.GivenUp >= a.Before
 	isOffered := x.search.failure != nil && time.Since(x.search.offeredAt) < offerLasts
-	if (a.Shown || isOffered) && !isGivenUp {
+	switch {
+	case isGivenUp:
+		return nil
+	case a.Shown:
 		lack.what = "another node has begun to send the rows that the bucket has evicted, and this node lacks the rest"
-		lack.isUnmarked = true
-		return lack
+	case isOffered:
+		lack.what = fmt.Sprintf("another node may have rows that the bucket has evicted, and gets %v to send them",
+			offerLasts)
+	default:
+		return nil
 	}
-	return nil
+	lack.isUnmarked = true
+	return lack
 }
 
 // hold keeps the store waiting for a reason, and returns when to ask again.

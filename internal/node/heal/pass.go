@@ -35,13 +35,21 @@ type search struct {
 	// failure is why the last attempt has left rows that a peer may have, or nil. isAlone is true if none replied.
 	failure error
 	isAlone bool
-	// offeredAt is when a peer last offered something of use, and deniedAt when the user was last not allowed to ask.
+	// offeredAt is the time of the last page, or else of the first offer. deniedAt is when the user was last not
+	// allowed to ask.
 	offeredAt, deniedAt time.Time
 	// unfinished is a pass that another peer may continue, or nil.
 	unfinished *paging
 	// leftMarks has the number of unconfirmed rows after the pass with each kind of peer, for the loss up to asOf.
 	leftMarks map[string]uint64
 	asOf      uint64
+}
+
+// noteOffer records only the first offer, so that a peer that lags for good does not hold a new store for good.
+func (s *search) noteOffer() {
+	if s.offeredAt.IsZero() {
+		s.offeredAt = time.Now()
+	}
 }
 
 func (s *search) dropPass() {
@@ -104,10 +112,10 @@ func (x *filler) askPeers(ctx context.Context, a *follower.Attempt, log kv.LogIn
 			if !x.isOfUse(a, peer) {
 				continue
 			}
-			s.offeredAt = time.Now()
+			s.noteOffer()
 			pages, failed := x.takeFrom(ctx, a, peer, log)
 			if pages > 0 {
-				fruitless = 0
+				fruitless, s.offeredAt = 0, time.Now()
 			}
 			err = cmp.Or(failed, err)
 			if failed != nil || !a.IsCurrent() { // a worse peer must not go first
@@ -157,9 +165,7 @@ func (x *filler) findSources(
 			case o.Peer == x.supplier.name:
 			case o.Error != "":
 				err = errors.New(o.Error)
-				if x.search.offeredAt.IsZero() { // a peer that lags for good must not hold a node for good
-					x.search.offeredAt = time.Now()
-				}
+				x.search.noteOffer()
 			case !mayBeMisled(o):
 				sources = append(sources, source{Offer: o})
 			}

@@ -166,7 +166,7 @@ func (in *incident) recoverRightly() {
 
 	// An older node of another tenant may be unable to tell that it is older. It needs a permit for its own scope.
 	in.awaitOutcome()
-	for _, m := range in.members {
+	for _, m := range in.running() {
 		if m.db.Status().Resumable {
 			in.permit(m)
 			in.awaitNode(m, "switches", func(s runtime.Status) bool { return !s.Resumable })
@@ -190,6 +190,9 @@ func (in *incident) recoverRandomly(r *rand.Rand) {
 	}
 
 	in.start(in.members...)
+	if in.hub.hasPermit {
+		in.admit(in.waiting()...)
+	}
 	in.awaitOutcome()
 	in.wantNothingDestroyed()
 }

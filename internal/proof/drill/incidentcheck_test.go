@@ -172,9 +172,10 @@ func (in *incident) hadOverwrittenRow(m *member) bool {
 	return false
 }
 
-// wantRecovered checks the end of a correct recovery, on the bucket and on all running nodes.
+// wantRecovered checks the end of a correct recovery, on the bucket and on all nodes that are not down.
 func (in *incident) wantRecovered() {
 	in.Helper()
+	in.admit(in.waiting()...)
 	in.awaitOutcome()
 	for _, m := range in.running() {
 		in.awaitNode(m, "follows the bucket", in.hasRecovered)
@@ -187,12 +188,12 @@ func (in *incident) wantRecovered() {
 }
 
 // wantNothingDestroyed checks that the newest change of each key is in effect, is in a safety copy that a node's status
-// names, or is still on a node about which the operator is told. All nodes must be running.
+// names, or is still on a node about which the operator is told. No node may be down.
 func (in *incident) wantNothingDestroyed() {
 	in.Helper()
 	stored := in.stored()
 	served, copied := map[*member]map[string]string{}, map[*member]map[string]string{}
-	for _, m := range in.members {
+	for _, m := range in.running() {
 		served[m] = in.served(m)
 		if m.db.Status().SafetyCopy != nil {
 			copied[m] = in.safetyCopy(m)
@@ -210,7 +211,7 @@ func (in *incident) wantNothingDestroyed() {
 
 	// A node that is not well says so in its status, whatever it serves.
 	well := map[*member]bool{}
-	for _, m := range in.members {
+	for _, m := range in.running() {
 		well[m] = in.hasRecovered(m.db.Status())
 	}
 

@@ -8,7 +8,6 @@ import (
 	"net/url"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -67,10 +66,12 @@ type member struct {
 	// scope is a prefix, which is "" for the whole bucket.
 	scope string
 
-	db     *fold.DB[routesv1fold.EdgeTables] // nil while it is down
+	db     *fold.DB[routesv1fold.EdgeTables] // nil while it is down or waits
 	nc     *nats.Conn
 	dialer *natstest.Dialer
 	isCut  bool
+	// opening is nil unless the node is inside fold.Open, or the test has yet to take the result.
+	opening *opening
 	// stopProbe is nil unless the node is probed.
 	stopProbe func()
 }
@@ -135,55 +136,14 @@ func (in *incident) add(name string, r *region, scope string) *member {
 	return m
 }
 
-// start opens those of the nodes that are down, all at once.
-func (in *incident) start(members ...*member) {
-	var starts sync.WaitGroup
-	for _, m := range members {
-		if m.db != nil {
-			continue
-		}
-
-		opts := []fold.Option{
-			fold.Join(m.name, nil), fold.Logger(testkit.Logger(in, m.name)),
-			func(c *fold.Config) { c.Store.BallastBytes = -1 },
-		}
-		if m.scope != "" {
-			opts = append(opts, fold.Scope(m.scope))
-		}
-		if in.evicts() && !in.isCommon {
-			opts = append(opts, fold.Artifacts())
-		}
-
-		in.Logf("%s starts", m.name)
-		ctx := in.ctx()
-		m.dialer = new(natstest.Dialer)
-		m.isCut = false
-		m.nc = testkit.Value(fold.Connect(ctx, m.region.srv.URL(),
-			nats.ErrorHandler(ignoreError), nats.SetCustomDialer(m.dialer)))
-		starts.Go(func() {
-			var err error
-			if m.db, err = fold.Open(ctx, m.nc, m.dir, routesv1fold.Edge, opts...); err != nil {
-				in.Errorf("start %s: %v", m.name, err)
-				m.nc.Close()
-				return
-			}
-			if in.isCommon {
-				m.stopProbe = in.probe(m, m.db)
-			}
-			in.Cleanup(func() { in.stop(m) }) // before the node's log is printed
-		})
-	}
-
-	starts.Wait()
-	if in.Failed() {
-		in.FailNow()
-	}
-}
-
 func ignoreError(*nats.Conn, *nats.Subscription, error) {}
 
 // stop shuts a node down. One that is cut off can't leave the roster, so the fleet sees that as a crash.
 func (in *incident) stop(m *member) {
+	if m.opening != nil {
+		m.opening.cancel()
+		_ = in.endOpening(m) // it fails unless it had finished
+	}
 	if db := m.db; db != nil {
 		if m.stopProbe != nil {
 			m.stopProbe()
@@ -221,7 +181,12 @@ func (in *incident) running() []*member {
 }
 
 func (in *incident) down() []*member {
-	return where(in.members, func(m *member) bool { return m.db == nil })
+	return where(in.members, func(m *member) bool { return m.db == nil && m.opening == nil })
+}
+
+// waiting returns the new nodes that wait for the recovery. They count as neither running nor down.
+func (in *incident) waiting() []*member {
+	return where(in.members, func(m *member) bool { return m.opening != nil })
 }
 
 func (in *incident) connected() []*member {

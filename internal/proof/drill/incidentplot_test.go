@@ -248,9 +248,13 @@ func (in *incident) canFill(scope string) bool {
 	return !in.evicts() || slices.ContainsFunc(in.connected(), func(m *member) bool { return m.covers(scope) })
 }
 
-// addNew starts a node with an empty store.
+// addNew starts a node with an empty store. After a loss, it may be left waiting.
 func (in *incident) addNew(scope string) *member {
 	m := in.add(fmt.Sprint("new-", len(in.members)), in.hub, scope)
-	in.start(m)
+	if in.isLost {
+		in.startOrWait(m)
+	} else {
+		in.start(m)
+	}
 	return m
 }

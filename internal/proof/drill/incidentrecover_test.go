@@ -187,7 +187,7 @@ func (o *operator) startAll() bool {
 func (o *operator) follow() bool {
 	const maxRuns, maxKills = 20, 3
 	kills, forces := 0, false
-	next := oneOf(o.r, o.running()...)
+	next := o.drawNode()
 	for range maxRuns {
 		var killAt moment
 		if kills < maxKills && o.r.IntN(2) == 0 {
@@ -203,7 +203,7 @@ func (o *operator) follow() bool {
 		case exitKilled:
 			kills++
 			o.disturb(next, forces)
-			next = oneOf(o.r, o.running()...)
+			next = o.drawNode()
 		case exitElsewhere:
 			last := next
 			next = o.named(run.Next)
@@ -224,6 +224,15 @@ func (o *operator) follow() bool {
 
 	o.Fatalf("got no end after %d runs of fold recover, want a recovery or a refusal", maxRuns)
 	return false
+}
+
+// drawNode returns a running node. One that waits takes part in the draw, so that a seed does not depend on whether it
+// does. The first running node then stands in for it.
+func (o *operator) drawNode() *member {
+	if m := oneOf(o.r, slices.Concat(o.running(), o.waiting())...); m.db != nil {
+		return m
+	}
+	return o.running()[0]
 }
 
 // runOn runs the command once, counts its result, and checks what holds for every run.

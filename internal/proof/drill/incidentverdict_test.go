@@ -21,12 +21,20 @@ func (in *incident) cloneCertain() map[string]change {
 func (o *operator) wantModel(before map[string]change, isForced bool) {
 	o.Helper()
 	served := map[*member]map[string]string{}
-	for _, m := range o.running() {
-		if s := m.db.Status(); s.Resumable || s.Ready() != nil {
-			o.Errorf("%s is %v with the error %q, want that it follows the bucket", m.name, s.State, s.Error)
+	read := func(nodes []*member) {
+		for _, m := range nodes {
+			if s := m.db.Status(); s.Resumable || s.Ready() != nil {
+				o.Errorf("%s is %v with the error %q, want that it follows the bucket", m.name, s.State, s.Error)
+			}
+			served[m] = o.served(m)
 		}
-		served[m] = o.served(m)
 	}
+	read(o.running())
+
+	// The recovery also ends the wait of a new node, which must have the right rows as soon as it has started.
+	waiting := o.waiting()
+	o.admit(waiting...)
+	read(waiting)
 	o.stopWriter()
 	stored := o.stored()
 

@@ -110,8 +110,8 @@ func restoreABucket(t *testing.T) {
 	s.contains(restore.before, "stop applying updates")
 
 	s.run(s.step("lost-bucket.md", remedy, 0))
-	s.startNodes()
 	s.run(s.step("lost-bucket.md", remedy, 1))
+	s.startNodes() // the recipe's last step; before the permit, the node in memory would wait
 	s.contains(s.run(s.step("lost-bucket.md", remedy, 3)), "2 applied")
 	s.finish()
 }

@@ -43,7 +43,7 @@ NO_ZSTD := pebblegozstd
 # These packages are compiled without inlining, since no test depends on their speed. modelcheck is the exception.
 MODULE      := github.com/typedfold/fold
 NOT_INLINED := $(addprefix $(MODULE)/,cmd/fold internal/cli internal/proof internal/testkit/rig internal/tools/samples) \
-	github.com/aws github.com/Azure cloud.google.com github.com/bufbuild github.com/google/cel-go
+	github.com/aws github.com/Azure cloud.google.com github.com/bufbuild cel.dev/cel-go
 QUICK_FLAGS := -tags=$(NO_ZSTD) -gcflags=all=-dwarf=false $(foreach p,$(NOT_INLINED),'-gcflags=$(p)/...=-dwarf=false -l') \
 	-gcflags=$(MODULE)/internal/proof/modelcheck/...=-dwarf=false $(shell $(GO) env GOFLAGS)
 

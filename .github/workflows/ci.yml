@@ -21,7 +21,7 @@ jobs:
       fail-fast: false
       matrix:
         target: [check, test, test-long, race-short, vuln, api, bench-build]
-        go: ["1.26"]
+        go: ["1.27"]
         include:
           - {target: test, go: stable}
     steps:
@@ -54,7 +54,7 @@ jobs:
       - uses: actions/setup-go@v6
         id: go
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           check-latest: true
           cache: false
       - uses: actions/cache@v4

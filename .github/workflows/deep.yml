@@ -24,7 +24,7 @@ jobs:
       - uses: actions/setup-go@v6
         id: go
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           check-latest: true
           cache: false # the jobs would share one entry, though each compiles something else
       - uses: actions/cache@v4

@@ -53,14 +53,14 @@ func TestServersThatSkipMessagesOfABatch(t *testing.T) {
 			t.Errorf("a batch that fits has %d of 3 keys stored: %v", found, err)
 		}
 		tooLarge := []kv.Batch{sized(400, 400, 400)}
-		if !v.AtLeast(15) || v == natstest.V2154 { // the releases between send no reply
+		if !v.AtLeast(15) || v == natstest.V215 { // the releases between send no reply
 			tooLarge = append(tooLarge, sized(400, 400, 400, 1))
 		}
 		for _, batch := range tooLarge {
 			found, err := write(natskv.BucketConfig{}, batch)
 			unknown, _ := errors.AsType[*natskv.OutcomeUnknownError](err)
 			right := err != nil && (found == 0 || unknown != nil && strings.Contains(unknown.Hint(), "storage"))
-			if v == natstest.V2154 {
+			if v == natstest.V215 {
 				right = right && found == 0 && unknown == nil
 			}
 			if !right {
@@ -78,7 +78,7 @@ func TestServersThatSkipMessagesOfABatch(t *testing.T) {
 // server that stays on 2.15.4.
 func TestServersThatSplitABatchAfterADowngrade(t *testing.T) {
 	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
-		if v != natstest.V2154 {
+		if v != natstest.V215 {
 			return
 		}
 		ctx, servers := testkit.Context(t), natstest.NewProcesses(t, v, 3, accountOf1MB)
@@ -94,7 +94,7 @@ func TestServersThatSplitABatchAfterADowngrade(t *testing.T) {
 		if _, err := b.WriteBatch(ctx, sized(400, 400, 400)); err == nil || errors.Is(err, kv.ErrOutcomeUnknown) {
 			t.Fatalf("before the downgrade: %v", err)
 		}
-		testkit.Must(t, holder.Restart(natstest.V215))
+		testkit.Must(t, holder.Restart(natstest.V2153))
 		testkit.Must(t, servers.Wait())
 		testkit.Value(servers.Leader("KV_b"))
 		if _, err := b.WriteBatch(ctx, sized(400, 400, 400)); !errors.Is(err, kv.ErrOutcomeUnknown) {

@@ -2,6 +2,7 @@ package infer
 
 import (
 	"bytes"
+	"encoding/json/jsontext"
 	"errors"
 	"io"
 	"maps"
@@ -10,8 +11,6 @@ import (
 	"strings"
 
 	"github.com/cespare/xxhash/v2"
-
-	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/runtime/kv"

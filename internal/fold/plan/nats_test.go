@@ -76,7 +76,7 @@ func TestServersApplyPlansNearTheAccountsLimit(t *testing.T) {
 		rows := routes(0, 20, strings.Repeat("b", 41_000))
 		force(t, planned(t, w, rows, "+0 ~20 -0"), nil)
 		planned(t, w, rows, nothing)
-		if v != natstest.V2154 { // an older server stores a part of a batch that does not fit
+		if v != natstest.V215 { // an older server stores a part of a batch that does not fit
 			return
 		}
 		larger := routes(0, 20, strings.Repeat("c", 60_000))
@@ -92,7 +92,7 @@ func TestServersApplyPlansNearTheAccountsLimit(t *testing.T) {
 func TestServersWriteNothingOfAPruneThatTheAccountCannotHold(t *testing.T) {
 	const account = "accounts {A {jetstream {max_file: 200KB}, users: [{user: a, password: a}]}}\nno_auth_user: a"
 	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
-		if v != natstest.V2154 { // an older server stores a part of a batch that does not fit
+		if v != natstest.V215 { // an older server stores a part of a batch that does not fit
 			return
 		}
 		_, w := open(t, natstest.NewProcess(t, v, account).URL(), natskv.BucketConfig{History: 5})

@@ -1,9 +1,8 @@
 package rowtext
 
 import (
+	"encoding/json/jsontext"
 	"strings"
-
-	"github.com/go-json-experiment/json/jsontext"
 )
 
 // jsonParser parses a sequence of JSON values. It allows comments, and a comma before a closing bracket.

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
+	"encoding/json/jsontext"
+	jsonv2 "encoding/json/v2"
 	"errors"
 	"fmt"
 	"io"
@@ -12,9 +14,6 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	jsonv2 "github.com/go-json-experiment/json"
-	"github.com/go-json-experiment/json/jsontext"
-	jsonv1 "github.com/go-json-experiment/json/v1"
 	"golang.org/x/text/encoding"
 	"golang.org/x/text/transform"
 )
@@ -60,7 +59,7 @@ func (j JSON) Unmarshal(b []byte, v any) error {
 		return err
 	}
 	options := jsonv2.JoinOptions(jsonv2.RejectUnknownMembers(true),
-		jsonv2.MatchCaseInsensitiveNames(true), jsonv1.MatchCaseSensitiveDelimiter(true))
+		jsonv2.MatchCaseInsensitiveNames(true), json.MatchCaseSensitiveDelimiter(true))
 	if j.Raw != "" { // Check has been strict with all other values
 		options = jsonv2.JoinOptions(options, jsonv2.WithUnmarshalers(jsonv2.UnmarshalFromFunc(readAsWritten)))
 	}
@@ -69,7 +68,7 @@ func (j JSON) Unmarshal(b []byte, v any) error {
 
 // readAsWritten reads a value that may have repeated fields and unpaired surrogates.
 func readAsWritten(d *jsontext.Decoder, raw *json.RawMessage) error {
-	return jsonv2.UnmarshalDecode(d, (*jsontext.Value)(raw),
+	return jsonv2.UnmarshalDecode(d, raw, jsonv2.WithUnmarshalers(nil), // or it would call this function again
 		jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
 }
 

@@ -23,17 +23,13 @@ const (
 	V211 Version = "2.11.17"
 	V212 Version = "2.12.1"
 	V214 Version = "2.14.0"
-	V215 Version = "2.15.3"
+	V215 Version = "2.15.4"
 
 	Oldest, Newest = V210, V215
 )
 
-// V2154 is the first release that checks a whole batch against the account's limit. It needs a newer Go than this
-// module, so it is not among the default versions.
-const V2154 Version = "2.15.4"
-
-// toolchainOfV2154 is the Go that builds V2154. The go command gets it through the module proxy.
-const toolchainOfV2154 = "go1.27.5"
+// V2153 is the last release that stores a part of a batch at the account's limit.
+const V2153 Version = "2.15.3"
 
 // AtLeast reports whether v is 2.minor or newer.
 func (v Version) AtLeast(minor int) bool {
@@ -50,7 +46,7 @@ func Versions() []Version {
 	case "":
 		return []Version{Oldest, V211, Newest}
 	case "all":
-		return []Version{V210, V211, V212, V214, V215, V2154}
+		return []Version{V210, V211, V212, V214, V2153, V215}
 	}
 	var versions []Version
 	for v := range strings.SplitSeq(list, ",") {
@@ -110,9 +106,6 @@ func (v Version) build(ctx context.Context, path, exe string) error {
 	defer func() { _ = os.RemoveAll(dir) }()
 	cmd := exec.CommandContext(ctx, "go", "install", "github.com/nats-io/nats-server/v2@v"+string(v))
 	cmd.Env = append(os.Environ(), "GOBIN="+dir, testkit.GoFlags("-buildvcs=false"), "GOWORK=off")
-	if v == V2154 {
-		cmd.Env = append(cmd.Env, "GOTOOLCHAIN="+toolchainOfV2154)
-	}
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("%w\n%s", err, out)
 	}

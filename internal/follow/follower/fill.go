@@ -39,6 +39,8 @@ type fillState struct {
 	lack atomic.Pointer[error]
 	// paging counts the passes that run.
 	paging atomic.Int32
+	// marking counts the starts and ends of the commits in which an audit marks rows, so it is odd during one.
+	marking atomic.Uint64
 	// wasBounded is true once a max age or a size limit may have evicted rows of the store.
 	wasBounded atomic.Bool
 	// neverEvicted is true if no peer or marker has told a new store of an eviction.

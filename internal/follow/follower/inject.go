@@ -3,6 +3,7 @@ package follower
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/typedfold/fold/internal/follow/machine"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -42,6 +43,12 @@ func (i *injection) end(err error) {
 // Fold commits the changes and waits for the result.
 func (in injector) Fold(ctx context.Context, changes []repair.Change) error {
 	f := in.f
+	isMark := func(c repair.Change) bool { return c.Note == repair.NoteUnconfirmed }
+	if in.audit != 0 && slices.ContainsFunc(changes, isMark) {
+		f.fill.marking.Add(1)
+		defer f.fill.marking.Add(1)
+	}
+
 	batch := f.pool.get()
 	batch.injected = &injection{
 		changes: changes, retry: in.retry, sweep: in.sweep != nil && !in.retry, ofFirstLoad: in.ofFirstLoad,

@@ -41,19 +41,22 @@ type Pass struct {
 	outdated     kept.Revisions
 	// leftUnchecked is true if a row is left that an audit must mark.
 	leftUnchecked bool
+	// marking is fillState.marking at the start.
+	marking uint64
 	// confirming is nil unless the rows come from a confirmation that the store has not taken.
 	confirming *safety.Confirming
 }
 
 // BeginPass returns a pass, which must be closed. onlyAdds is true if the peer's pages don't show what was deleted.
 func (a *Attempt) BeginPass(offer *kept.Offer, prefixes []string, onlyAdds bool) (*Pass, error) {
-	f, s := a.f, a.f.Status()
+	f, marking := a.f, a.f.fill.marking.Load()
+	s := f.Status()
 	own, err := layout.ConfirmationOf(f.cfg.Store)
 	if err != nil {
 		return nil, err
 	}
 
-	p := &Pass{Attempt: a, offer: offer, prefixes: prefixes, own: a.Missed}
+	p := &Pass{Attempt: a, offer: offer, prefixes: prefixes, own: a.Missed, marking: marking}
 	p.theirs = offer.Missed.Lose(a.AsOf, math.MaxUint64)
 	isConfirmed := offer.Confirmation.Revision > own.Revision
 	if k := f.cfg.Safety; isConfirmed && k != nil {
@@ -83,6 +86,9 @@ func (p *Pass) MayContinue(a *Attempt, offer *kept.Offer, prefixes []string) boo
 		offer.PurgeSeen == p.offer.PurgeSeen && offer.Confirmation == p.offer.Confirmation
 	return a.epoch == p.epoch && hasSameDoubt && slices.Equal(prefixes, p.prefixes)
 }
+
+// MetAudit reports whether an audit has marked rows during the pass. Those may be rows that the pass had checked.
+func (p *Pass) MetAudit() bool { return p.marking%2 == 1 || p.f.fill.marking.Load() != p.marking }
 
 // Close ends the pass, whether or not it has finished.
 func (p *Pass) Close() {

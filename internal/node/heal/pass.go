@@ -246,7 +246,10 @@ func (x *filler) takeFrom(ctx context.Context, a *follower.Attempt, peer source,
 	s.leftMarks[x.kindOf(peer)] = x.f.Status().Unconfirmed
 	x.Logger.Info("fold: got the evicted rows from a peer", "bucket", x.Bucket, "written_rows", p.pass.Written,
 		"deleted_rows", p.pass.Deleted, "took", time.Since(p.began).Round(time.Millisecond))
-	return p.pages - pages, a.Refresh(ctx)
+	if err = a.Refresh(ctx); err == nil && p.pass.MetAudit() && x.f.Status().Unconfirmed > 0 {
+		return x.takeFrom(ctx, a, peer, log)
+	}
+	return p.pages - pages, err
 }
 
 // mayDenyRows reports whether a peer proves nothing by listing no row of the node's tables. Another service may not

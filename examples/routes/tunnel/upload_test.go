@@ -15,8 +15,8 @@ import (
 	"time"
 )
 
-// askToUpload sends the head of an upload of 4 bytes with "Expect" through two proxies, like a router and its agent.
-func askToUpload(t *testing.T, service http.HandlerFunc) (net.Conn, *bufio.Reader) {
+// askToUpload sends the head of an upload of 4 bytes through two proxies, like a router and its agent.
+func askToUpload(t *testing.T, headers string, service http.HandlerFunc) (net.Conn, *bufio.Reader) {
 	address := listen(t, service)
 	for range 2 {
 		next := address
@@ -28,7 +28,7 @@ func askToUpload(t *testing.T, service http.HandlerFunc) (net.Conn, *bufio.Reade
 	must(t, err)
 	t.Cleanup(func() { _ = conn.Close() })
 	must(t, conn.SetDeadline(time.Now().Add(patience)))
-	fmt.Fprint(conn, "PUT / HTTP/1.1\r\nHost: shop.example\r\nExpect: 100-continue\r\nContent-Length: 4\r\n\r\n")
+	fmt.Fprint(conn, "PUT / HTTP/1.1\r\nHost: shop.example\r\n", headers, "Content-Length: 4\r\n\r\n")
 	return conn, bufio.NewReader(conn)
 }
 
@@ -43,22 +43,43 @@ func finalResponse(t *testing.T, answers *bufio.Reader) *http.Response {
 	}
 }
 
-func TestAnUploadArrivesAfterItsResponseHasBegun(t *testing.T) {
-	t.Parallel()
-	conn, answers := askToUpload(t, func(w http.ResponseWriter, req *http.Request) {
-		control := http.NewResponseController(w)
-		_ = control.EnableFullDuplex()
-		fmt.Fprintf(w, "expects %q, got ", req.Header.Get("Expect"))
-		_ = control.Flush()
-		_, _ = io.Copy(w, req.Body)
-	})
+const expectContinue = "Expect: 100-continue\r\n"
 
-	resp := finalResponse(t, answers)
-	fmt.Fprint(conn, "data")
+// echoUpload begins its response before it reads the upload.
+func echoUpload(w http.ResponseWriter, req *http.Request) {
+	control := http.NewResponseController(w)
+	_ = control.EnableFullDuplex()
+	fmt.Fprintf(w, "expects %q, got ", req.Header.Get("Expect"))
+	_ = control.Flush()
+	_, _ = io.Copy(w, req.Body)
+}
+
+func wantEcho(t *testing.T, resp *http.Response) {
 	const want = `expects "", got data`
 	if got, err := io.ReadAll(resp.Body); string(got) != want || err != nil {
 		t.Errorf("got %q, %v; want %q", got, err, want)
 	}
+}
+
+func TestAnUploadArrivesAfterItsResponseHasBegun(t *testing.T) {
+	t.Parallel()
+	conn, answers := askToUpload(t, "", echoUpload)
+	resp := finalResponse(t, answers)
+	fmt.Fprint(conn, "data")
+	wantEcho(t, resp)
+}
+
+// After a 100 Continue, Go's server holds a response back until the upload goes on.
+func TestAnUploadWithExpectReachesAServiceThatAnswersEarly(t *testing.T) {
+	t.Parallel()
+	conn, answers := askToUpload(t, expectContinue, echoUpload)
+	first, err := http.ReadResponse(answers, nil)
+	must(t, err)
+	fmt.Fprint(conn, "data")
+	if first.StatusCode != http.StatusContinue {
+		t.Fatalf("the first response is %q, want 100 Continue", first.Status)
+	}
+	wantEcho(t, finalResponse(t, answers))
 }
 
 // A server that closes a connection with unread data resets it, and the visitor may then lose the refusal.

@@ -49,6 +49,7 @@ func newJWTAccount(t *testing.T) *jwtAccount {
 	a.url = natstest.New(t, natstest.Options{Tune: func(o *server.Options) {
 		o.TrustedOperators, o.AccountResolver, o.SystemAccount = []*jwt.OperatorClaims{trusted}, resolver, systemID
 		o.AuthTimeout = 60
+		o.MaxConnectLine = server.MAX_CONTROL_LINE_SIZE // as before 2.15.4
 	}}).URL()
 	return a
 }

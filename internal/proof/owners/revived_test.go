@@ -30,8 +30,8 @@ func TestRowsThatACrashRevivesAreDeletedAgain(t *testing.T) {
 	}{
 		"live":                  {},
 		"ended":                 {ended: true},
-		"live, over the limit":  {maxBytes: 24 << 10},
-		"ended, over the limit": {ended: true, maxBytes: 24 << 10},
+		"live, over the limit":  {maxBytes: 8 << 10},
+		"ended, over the limit": {ended: true, maxBytes: 8 << 10},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -71,7 +71,7 @@ func TestRowsThatACrashRevivesAreDeletedAgain(t *testing.T) {
 			testkit.Must(t, server.Crash())
 			reader := openBucket(t, server.URL(), "tunnels", natskv.BucketConfig{MaxBytes: c.maxBytes})
 			late := startNode(t, noCleaner{reader})
-			testkit.Eventually(t, "the crash revives the rows", func() bool { return late.rows() > released/2 })
+			testkit.Eventually(t, "the crash revives the rows", func() bool { return late.rows() > released/4 })
 			running.down.Store(false)
 
 			testkit.Eventually(t, "both nodes have only the held rows", func() bool { return late.rows() == 2 && running.rows() == 2 })

@@ -7,6 +7,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats-server/v2/server"
+	"github.com/nats-io/nats.go/jetstream"
+
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/internal/testkit"
 	naturalv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1"
@@ -17,9 +20,28 @@ import (
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
-// In these tests the account has room for each message of a batch, but not for all. The server then stores the first ones.
+// In these tests the server's storage becomes full during a batch. The server then stores the first messages.
 
-const plentyOfRoom = 1 << 30
+// serverStorage is the server's limit. One message can fill it.
+const serverStorage = 6 << 20
+
+const plentyOfRoom = serverStorage / 2
+
+func newCrampedScene(t *testing.T) *scene {
+	s := newScene(t, "", func(o *server.Options) { o.JetStreamMaxStore, o.MaxPayload = serverStorage, serverStorage })
+	testkit.Value(s.admin.CreateStream(testkit.Context(t), jetstream.StreamConfig{Name: "ballast"}))
+	return s
+}
+
+// leaveServerRoom fills the server's storage, apart from some bytes. The server takes each message that begins within
+// its limit.
+func (s *scene) leaveServerRoom(room int) {
+	const ballastOverhead = 37
+	ctx := testkit.Context(s.t)
+	testkit.Must(s.t, testkit.Value(s.admin.Stream(ctx, "ballast")).Purge(ctx))
+	used := int(testkit.Value(natstest.Raw(s.server).Jsz(nil)).Store)
+	testkit.Value(s.admin.Publish(ctx, "ballast", make([]byte, serverStorage-used-room-ballastOverhead)))
+}
 
 func TestHalfABatchIsNotReportedAsStored(t *testing.T) {
 	const rows, hostBytes = 6, 700 // a message has the host twice, and about 200 other bytes
@@ -27,14 +49,14 @@ func TestHalfABatchIsNotReportedAsStored(t *testing.T) {
 		for _, fit := range []int{2, rows - 1} { // only the last message gets a reply
 			t.Run(fmt.Sprint(call, " with room for ", fit), func(t *testing.T) {
 				natstest.Virtual(t, func(t *testing.T) {
-					s := newScene(t, "")
+					s := newCrampedScene(t)
 					batch, sites := s.NewBatch(), make([]*naturalv1.Site, rows)
 					for i := range sites {
 						sites[i] = &naturalv1.Site{Tenant: fmt.Sprint("t", i), Host: strings.Repeat("h", hostBytes)}
 						s.sites.PutIn(batch, sites[i])
 					}
 					plan := testkit.Value(s.sites.Plan(t.Context(), sites))
-					leaveRoom(t, s.server, int64(fit*(2*hostBytes+200)+hostBytes))
+					s.leaveServerRoom((fit-1)*(2*hostBytes+200) + hostBytes)
 					var err error
 					if call == "Commit" {
 						err = batch.Commit(t.Context())
@@ -69,14 +91,14 @@ func wantHalfAFence(s *scene) {
 
 func TestHalfAFenceDoesNotHold(t *testing.T) {
 	natstest.Virtual(t, func(t *testing.T) {
-		s := newScene(t, "")
-		leaveRoom(t, s.server, 8000)
+		s := newCrampedScene(t)
+		s.leaveServerRoom(8000)
 		if _, err := s.Fence(t.Context(), "token"); classOf(err) != "unknown" {
 			t.Fatalf("the first Fence returns %v", err)
 		}
 		wantHalfAFence(s)
 
-		leaveRoom(t, s.server, 1000) // enough to prove one key
+		s.leaveServerRoom(1000) // enough to prove one key
 		if _, err := s.Fence(t.Context(), "token"); err == nil {
 			t.Error("Fence takes half a record for its token")
 		}
@@ -86,7 +108,7 @@ func TestHalfAFenceDoesNotHold(t *testing.T) {
 			t.Errorf("Put returns %v; hint: %s", err, fold.Hint(err))
 		}
 
-		leaveRoom(t, s.server, plentyOfRoom)
+		s.leaveServerRoom(plentyOfRoom)
 		testkit.Value(s.Fence(t.Context(), "token"))
 		for range 64 { // each checks another key
 			testkit.Value(sites.Put(t.Context(), otherSite))
@@ -96,14 +118,14 @@ func TestHalfAFenceDoesNotHold(t *testing.T) {
 
 func TestACandidateReplacesHalfAFence(t *testing.T) {
 	natstest.Virtual(t, func(t *testing.T) {
-		s := newScene(t, "")
-		leaveRoom(t, s.server, 500)
+		s := newCrampedScene(t)
+		s.leaveServerRoom(500)
 		if _, err := s.Fence(t.Context(), "token"); classOf(err) != "unknown" {
 			t.Fatalf("Fence returns %v", err)
 		}
 		wantHalfAFence(s)
 
-		leaveRoom(t, s.server, plentyOfRoom)
+		s.leaveServerRoom(plentyOfRoom)
 		term := testkit.Value(s.Campaign(testkit.Within(t, 30*time.Second), 10*time.Second))
 		for range 64 {
 			testkit.Value(s.With(term).Site.Put(t.Context(), otherSite))

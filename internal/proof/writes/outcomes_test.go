@@ -105,10 +105,13 @@ type scene struct {
 	hookFails  atomic.Bool
 }
 
-func newScene(t *testing.T, token string) *scene {
+func newScene(t *testing.T, token string, tune ...func(*server.Options)) *scene {
 	s := &scene{t: t}
 	s.server = natstest.New(t, natstest.Options{Tune: func(o *server.Options) {
 		o.Users, o.NoAuthUser = []*server.User{{Username: "app", Password: "app"}}, "app"
+		for _, f := range tune {
+			f(o)
+		}
 		s.options = o.Clone()
 	}})
 	admin := testkit.Value(s.server.Connect())

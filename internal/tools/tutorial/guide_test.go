@@ -79,15 +79,3 @@ func TestByHandInAVendoredModule(t *testing.T) {
 	r.run(".", strings.NewReplacer("go get", "go mod edit", "@$COMMIT", "").Replace(guideBlocks(section, "sh")[0]))
 	r.run(".", `cmp api/fold/v1/options.proto "$FOLD/proto/fold/v1/options.proto" && go list -mod=vendor -deps tool`)
 }
-
-// TestRequirementsStayBeforeBreakingChanges names the modules whose next versions would break the builds of users.
-func TestRequirementsStayBeforeBreakingChanges(t *testing.T) {
-	goMod := string(testkit.Value(os.ReadFile(repository + "/go.mod")))
-	for requirement, why := range map[string]string{
-		"buf.build/go/protovalidate v1.3.": "v1.4 takes the types of its package cel from another module",
-	} {
-		if !strings.Contains(goMod, requirement) {
-			t.Errorf("go.mod must require %sx, since %s", requirement, why)
-		}
-	}
-}

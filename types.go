@@ -72,11 +72,12 @@ type (
 
 	// Row is a row with its metadata, as GetRow returns it. Its generated name is like RouteRow.
 	//
-	//	Key   K
-	//	Value V          // belongs to the caller; nil with KeysOnly
-	//	Rev   Rev[K]     // the revision of Value
-	//	Time  time.Time  // the server's time of that revision
-	//	Stale *Rejection // set if a newer value was rejected
+	//	Key     K
+	//	Value   V          // belongs to the caller; nil with KeysOnly
+	//	Rev     Rev[K]     // the revision of Value
+	//	Time    time.Time  // the server's time of that revision
+	//	Expires time.Time  // when the row ends, or zero for never
+	//	Stale   *Rejection // set if a newer value was rejected
 	Row[K Key, V proto.Message] = runtime.Row[K, V]
 
 	// Prefix selects rows by the first parts of their keys. Its generated name is like RoutePrefix, and functions such
@@ -87,11 +88,12 @@ type (
 
 	// Rows yields the rows of a table. Its generated name is like RouteRows. Each row has:
 	//
-	//	Key   K
-	//	Value V          // belongs to the caller; nil with KeysOnly
-	//	Rev   Rev[K]     // the revision of Value
-	//	Time  time.Time  // the server's time of that revision
-	//	Stale *Rejection // set if a newer value was rejected
+	//	Key     K
+	//	Value   V          // belongs to the caller; nil with KeysOnly
+	//	Rev     Rev[K]     // the revision of Value
+	//	Time    time.Time  // the server's time of that revision
+	//	Expires time.Time  // when the row ends, or zero for never
+	//	Stale   *Rejection // set if a newer value was rejected
 	//
 	// Read it with "for row, err := range rows". An error, if any, comes last.
 	Rows[K Key, V proto.Message] = runtime.Rows[K, V]

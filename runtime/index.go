@@ -100,7 +100,7 @@ func (v *view) lookup(ctx context.Context, name string, key IndexKey, opts []Rea
 //
 //go:noinline
 func (v *view) unique(ctx context.Context, name string, key IndexKey) (*reader, error) {
-	if g, err := v.getter(); err == nil && key.err == nil && ctx.Err() == nil {
+	if g, err := v.getter(); err == nil && key.err == nil && ctx.Err() == nil && !v.t.mayExpire() {
 		r, found := v.reader(), false
 		take := func(row index.Found) bool {
 			found = r.setFound(row)
@@ -163,15 +163,20 @@ func (q *query) onlyEntry() (*reader, error) {
 	r, found := q.reader(), false
 	err := q.scan(func(g store.Getter, it store.Iterator) (bool, error) {
 		found = true
-		first := q.entries.RowKey(it.Key())
-		if err := q.loadIndexed(r, g, first); err != nil || !it.Next() {
-			return false, err
-		}
-		e := &NotUniqueError{Table: q.t.Name, Index: q.index, Keys: []string{first}}
-		for e.More = true; e.More && len(e.Keys) < MaxNotUniqueKeys; e.More = it.Next() {
+		e := &NotUniqueError{Table: q.t.Name, Index: q.index, More: true}
+		for ; e.More && len(e.Keys) < MaxNotUniqueKeys; e.More = it.Next() {
 			e.Keys = append(e.Keys, q.entries.RowKey(it.Key()))
 		}
-		return false, cmp.Or(it.Err(), error(e))
+		if len(e.Keys) > 1 {
+			e.Keys = q.t.withoutExpired(g, e.Keys)
+		}
+		if err := cmp.Or(it.Err(), q.loadIndexed(r, g, e.Keys[0])); err != nil {
+			return false, err
+		}
+		if len(e.Keys) > 1 || e.More {
+			return false, e
+		}
+		return false, r.loadExpiry(g)
 	})
 	return r.result(q.ctx, found, err)
 }
@@ -259,10 +264,13 @@ func (v *view) match(ctx context.Context, name string, key IndexKey, m MatchKey,
 func (q *query) eachMatch(r *reader, f func() bool) error {
 	return q.inSnapshot(func(g store.Getter) error {
 		return q.t.indexes.Match(q.ctx, g, q.index, q.patterns.tuple, &q.patterns.Query, func(row index.Found) (bool, error) {
-			if r.setFound(row) {
-				return f(), nil
+			var err error
+			if !r.setFound(row) {
+				err = q.loadIndexed(r, g, row.Key)
 			}
-			err := q.loadIndexed(r, g, row.Key)
+			if err == nil {
+				err = r.loadExpiry(g)
+			}
 			return err == nil && f(), err
 		})
 	})

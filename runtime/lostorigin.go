@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/gate"
 	"github.com/typedfold/fold/internal/fold/plan"
 	"github.com/typedfold/fold/internal/follow/core"
 	"github.com/typedfold/fold/internal/kv/bucket"
@@ -86,11 +87,11 @@ func ifOriginIsMissing(err error) error {
 // checkCreatesAtOrigin looks for a sign of a loss before ops are sent, if one of them creates a row that the fold has.
 // It reads only the newest such row, which any loss of the others has taken too. writerOf returns the writer of an
 // operation.
-func checkCreatesAtOrigin(ctx context.Context, ops []kv.BatchOp, writerOf func(i int) *writer) (index int, _ error) {
+func checkCreatesAtOrigin(ctx context.Context, ops []gate.Op, writerOf func(i int) *writer) (index int, _ error) {
 	var newest store.Record
 	for i := range ops {
 		w := writerOf(i)
-		if ops[i].Kind != kv.BatchCreate || !w.checksOrigin(ctx) {
+		if !isUnreadCreate(&ops[i]) || !w.checksOrigin(ctx) {
 			continue
 		}
 		if own := w.ownRow(ops[i].Key); own.Version.Seq() > newest.Version.Seq() && w.looksLost(ops[i].Key, own, 0) {

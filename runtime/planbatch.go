@@ -6,7 +6,6 @@ import (
 	"fmt"
 
 	"github.com/typedfold/fold/internal/fold/plan"
-	"github.com/typedfold/fold/runtime/kv"
 )
 
 var errNilPlan = errors.New("ApplyIn was given no plan; check the error of Plan")
@@ -48,10 +47,9 @@ func (w *writer) applyIn(b *Batch, p *plan.Plan, log logMark, opts []ApplyOption
 
 	// The changes are added after an error too, since a caller may skip the Commit of an empty batch.
 	var added []*plan.Change
-	var ops []kv.BatchOp
 	for i := range p.Changes {
 		if change := &p.Changes[i]; change.State != plan.Done {
-			added, ops = append(added, change), append(ops, change.Op())
+			added = append(added, change)
 		}
 	}
 
@@ -64,7 +62,7 @@ func (w *writer) applyIn(b *Batch, p *plan.Plan, log logMark, opts []ApplyOption
 			o.progress(len(p.Changes), len(p.Changes))
 		}
 	}
-	b.addPlan(w, ops, check, stored)
+	b.addPlan(w, p.Ops(w.indexes), check, stored)
 }
 
 // checkBatchedPlan returns an error if a plan that was made in log is out of date in a way that no condition detects.

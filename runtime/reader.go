@@ -49,8 +49,10 @@ type reader struct {
 	value any // a V, or nil
 	seq   uint64
 	time  time.Time
-	stale *Rejection
-	from  rowLogs // taken before the read
+	// expires is set by loadExpiry.
+	expires time.Time
+	stale   *Rejection
+	from    rowLogs // taken before the read
 
 	keysOnly bool          // values are not decoded
 	dst      proto.Message // if not nil, values are decoded into it
@@ -63,7 +65,7 @@ func (v *view) reader() *reader {
 	if !ok {
 		r = &reader{key: v.t.newKey(), storeKey: make([]byte, 0, 128)}
 	}
-	r.view, r.from = v, v.rowLogs()
+	r.view, r.from, r.expires = v, v.rowLogs(), time.Time{}
 	return r
 }
 

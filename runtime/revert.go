@@ -11,7 +11,10 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/typedfold/fold/internal/fold/gate"
 	"github.com/typedfold/fold/internal/fold/journal"
+	"github.com/typedfold/fold/internal/row/index"
+	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/internal/store/capability"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
@@ -78,6 +81,8 @@ type RevertOptions struct {
 	// that contain the text. A row gets the value that the writer replaced, and is left alone if someone else has
 	// written it since. By can't be combined with Purged.
 	By string
+	// AllowDuplicates restores a row even if another has taken its unique value, or another spelling of its key.
+	AllowDuplicates bool
 }
 
 // Reverted is the result of Revert. Keys are in the order of their text.
@@ -99,13 +104,14 @@ type Reverted[K Key] struct {
 }
 
 // Revert gives the rows in a prefix the values that this node read at an earlier time, and returns once the fold has applied
-// that. It writes each row to the bucket, with its content type and the rest of its TTL, on condition that the row has
+// that. It writes each row to the bucket, with its content type and its deadline, on condition that the row has
 // not been written since. The writes are not atomic; after an error the result lists those that are known
 // to be done.
 //
 // If the journal does not have the rows at that time, nothing is written and the error matches ErrNotCovered. That includes
 // a point past the bucket's end, and a prefix with neither rows nor changes. If a row is Lost, or is Later although the options
-// select it, the others are written and the error matches ErrRevertIncomplete. A dry run returns the same errors.
+// select it, the others are written and the error matches ErrRevertIncomplete. If another row has taken a unique value
+// that would be restored, nothing is written and the error matches ErrDuplicate. A dry run returns the same errors.
 //
 //go:noinline
 func (t *Table[K, V]) Revert(ctx context.Context, p Prefix[K], o RevertOptions) (r Reverted[K], err error) {
@@ -208,9 +214,15 @@ func (v *view) revert(ctx context.Context, p rawPrefix, o RevertOptions, add fun
 	}
 	refused := v.t.leaveOutUnusable(plan)
 	r, fence := v.t.journal, newFencing(o.FencingToken)
+	pass, err := v.admitRevert(ctx, plan, o)
+	if err != nil {
+		return 0, 0, fmt.Errorf("revert table %s: %w", v.t.Name, err)
+	}
 	if !o.DryRun {
 		err = plan.Write(ctx, r.bucket, checkedFirst(fence.on(r.bucket), checkLog), func(int) {})
 	}
+	from, to := plan.Revisions()
+	pass.End(to, err)
 	k := v.t.newKey()
 	for _, s := range plan.Steps {
 		_ = v.t.parseKey(s.Key, k) // the history has only valid keys
@@ -229,7 +241,6 @@ func (v *view) revert(ctx context.Context, p rawPrefix, o RevertOptions, add fun
 			add(listUnsure, k)
 		}
 	}
-	from, to := plan.Revisions()
 	if err == nil && to != 0 {
 		err = r.fold.awaitSettled(ctx, to)
 	}
@@ -240,6 +251,32 @@ func (v *view) revert(ctx context.Context, p rawPrefix, o RevertOptions, add fun
 		err = fmt.Errorf("revert table %s: %w", v.t.Name, err)
 	}
 	return Seq(from), Seq(to), err
+}
+
+// admitRevert passes a revert through the gate as a whole, so that it can swap unique values back.
+func (v *view) admitRevert(ctx context.Context, plan *journal.Plan, o RevertOptions) (gate.Pass, error) {
+	t := v.t
+	w := &writer{bucket: t.journal.bucket, desc: t.desc, reader: &t.feed.fold, views: map[*desc]*view{t.desc: v}}
+	ops := plan.Ops(func(string) (*rowcodec.Table, *index.Table) {
+		if o.AllowDuplicates {
+			return t.Table, nil
+		}
+		return t.Table, t.indexes
+	})
+	pass, err := w.gate().Admit(ctx, ops)
+	if err = alone(refusedBy(ops, err)); errors.Is(err, ErrDuplicate) {
+		err = revertDuplicateError{err}
+	}
+	return pass, err
+}
+
+type revertDuplicateError struct{ error }
+
+func (e revertDuplicateError) Unwrap() error { return e.error }
+
+// Hint returns advice for the programmer.
+func (revertDuplicateError) Hint() string {
+	return "nothing was written; change or revert the other row too, or set RevertOptions.AllowDuplicates"
 }
 
 // leaveOutUnusable keeps a revert from writing the values on which a derived value fails. It returns the first one's rejection.

@@ -14,7 +14,6 @@ import (
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 	"github.com/typedfold/fold/internal/fold/owners"
-	"github.com/typedfold/fold/internal/fold/plan"
 	"github.com/typedfold/fold/internal/follow/condition"
 	"github.com/typedfold/fold/internal/follow/core"
 	"github.com/typedfold/fold/internal/follow/follower"
@@ -403,28 +402,6 @@ func (w *writer) checkOwner(ctx context.Context, op kv.BatchOp) error {
 		return nil
 	}
 	return f.owned.CheckOwner(ctx, op)
-}
-
-// checkOwners is checkOwner for each operation. Its error is a *BatchError.
-func (b *Batch) checkOwners(ctx context.Context) error {
-	for i, op := range b.batch.Ops {
-		if err := b.writers[i].checkOwner(ctx, op); err != nil {
-			return &BatchError{Index: i, Key: op.Key, Err: err}
-		}
-	}
-	return nil
-}
-
-// checkPlannedOwners is checkOwner for each change that is still to be written.
-func (w *writer) checkPlannedOwners(ctx context.Context, p *plan.Plan) error {
-	for i := range p.Changes {
-		if change := &p.Changes[i]; change.State != plan.Done {
-			if err := w.checkOwner(ctx, change.Op()); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
 }
 
 // inSession returns op with the writer's session, if it has one.

@@ -36,7 +36,7 @@ func (t *Table[K, V]) Get(ctx context.Context, k K) (V, bool, error) {
 func (t *Table[K, V]) GetRow(ctx context.Context, k K) (Row[K, V], bool, error) {
 	r := t.v.reader()
 	*r.key.(*K) = k
-	return oneRow[K, V](r.getRow(ctx))
+	return oneRow[K, V](r.getWholeRow(ctx))
 }
 
 // GetInto resets dst and decodes the row at k into it, allocating only for the message's fields. If there is no row, it
@@ -171,6 +171,7 @@ func rowOf[K Key, V proto.Message](r *reader) (row Row[K, V]) {
 	row.Key = *r.key.(*K)
 	row.Value, _ = r.value.(V)
 	row.Rev.key, row.Rev.revision, row.Time, row.Stale = row.Key, r.from.revisionOf(r.seq), r.time, r.stale
+	row.Expires = r.expires
 	return row
 }
 

@@ -122,6 +122,9 @@ type Row[K Key, V proto.Message] struct {
 	Rev Rev[K]
 	// Time is the server's time of that revision.
 	Time time.Time
+	// Expires is the server's time at which the row's TTL ends, or zero for never. In a table with ON_AGE_OUT_DROP, the
+	// bucket's max age counts too.
+	Expires time.Time
 	// Stale is set when the bucket's newest value of the key was rejected, and Value is the last accepted one.
 	Stale *Rejection
 }

@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -19,6 +20,7 @@ import (
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/cli/tables"
 	"github.com/typedfold/fold/internal/fold/plan"
+	"github.com/typedfold/fold/internal/kv/bucket"
 	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/internal/row/rowtext"
 	"github.com/typedfold/fold/internal/row/secret"
@@ -230,6 +232,25 @@ func (a *applying) undoRows(u *undoFile, states []plan.State) iter.Seq[rowtext.R
 	}
 }
 
+// noteExpired reports the rows of an undo file that are left out, since their values have expired.
+func (a *applying) noteExpired(ctx context.Context) {
+	expired := a.plan.Expired
+	if len(expired) == 0 {
+		return
+	}
+	a.warn("the undo leaves out %s: %s",
+		counted(len(expired), "row whose value has expired", "rows whose values have expired"), fit(expired, 400))
+
+	exists := func(key string) bool {
+		last, err := bucket.CurrentEntry(ctx, a.bucket, key)
+		return err != nil || last.Op == kv.OpPut
+	}
+	if i := slices.IndexFunc(expired, exists); i >= 0 {
+		a.notUndone = failure("if the row should be gone, remove it with fold delete",
+			"the change is not fully undone: key %q has a later value than the one that has expired", expired[i])
+	}
+}
+
 // undoRow returns the row that takes a change back.
 func undoRow(t *tables.Table, c *plan.Change) rowtext.Row {
 	r := rowtext.Row{Table: t.Schema, Name: t.Name, Key: c.Key, Vars: map[string]string{}, Delete: !c.Old.Exists()}
@@ -239,6 +260,9 @@ func undoRow(t *tables.Table, c *plan.Change) rowtext.Row {
 	}
 	if !r.Delete {
 		r.Raw, r.ContentType, r.TTL = c.Old.Bytes, c.Old.ContentType, c.Old.TTL
+		if !t.Schema.OutlivesTTLs {
+			r.Expires = deadlineOf(c.Old.At(c.Key))
+		}
 		r.Message = losslessMessage(t, c.Key, c.Old.Value, r.Vars)
 		t.Codec.ClearStatus(r.Message)
 		if value, contentType, err := t.Codec.WithStatusOf(c.Old.At(c.Key), nil); err == nil { // a plan ignores a status that stays in $raw

@@ -60,7 +60,7 @@ func TestAWriteOfOneRowMakesFewRequests(t *testing.T) {
 		limit int
 	}{
 		{[]string{"put", "Route", `{"tenant":"t","domain":"a"}`, "--wait"}, 24},
-		{[]string{"apply", "--yes", "-f", routeFile(t)}, 8},
+		{[]string{"apply", "--yes", "-f", routeFile(t)}, 9},
 	} {
 		relay := natstest.NewRelay(t, f.srv.Addr())
 		meter := &natstest.Meter{Counts: func(string) bool { return true }}

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/fold/gate"
 	"github.com/typedfold/fold/internal/row/rowtext"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
@@ -35,8 +36,9 @@ func (p *program) editVerb() *cobra.Command {
 	c := w.command("edit TABLE FIELD=VALUE...", "Change one row of the bucket in an editor",
 		`Open a row as YAML in $VISUAL or $EDITOR, and write it unless someone else has changed it meanwhile.
 
-JSON members and protobuf fields that the schema lacks are kept. An unchanged or empty file writes nothing. After a
-failure the file is kept. The time in the editor does not count towards --timeout.
+JSON members and protobuf fields that the schema lacks are kept, and so is the row's deadline unless you add $ttl. An
+unchanged or empty file writes nothing. After a failure the file is kept. The time in the editor does not count towards
+--timeout.
 
 The editor must block until the file is saved, as code --wait does. You can't change the row's key.
 
@@ -178,12 +180,15 @@ func (w *editCommand) edited(path string) (*kv.BatchOp, error) {
 		op, err = w.table.Encode(row.Message, row.Vars)
 	default:
 		op, err = w.table.Patch(w.old, row.Message)
-		setsTTL := row.TTL != 0 || row.NoTTL && w.old.TTL > 0
+		setsTTL := row.TTL != 0 || row.NoTTL && w.old.TTL != 0
 		if err == nil && !setsTTL && (bytes.Equal(op.Value, w.old.Value) || proto.Equal(row.Message, w.decoded)) {
 			return nil, nil
 		}
 	}
-	op.Kind, op.At, op.Put.TTL = kv.BatchUpdate, w.old.Version, nextTTL(row, w.old)
+	op.Kind, op.At, op.Put.TTL = kv.BatchUpdate, w.old.Version, row.TTL
+	if row.TTL == 0 && !row.NoTTL {
+		op.Put = gate.Keeping(op.Put, w.old)
+	}
 	return &op, cmp.Or(err, w.checkOwner(key, row.Message), w.checkAsText(row, w.old, op))
 }
 

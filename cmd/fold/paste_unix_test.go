@@ -160,7 +160,7 @@ func TestTheHintOfAFailedEditKeepsTheStatusAndTheTTL(t *testing.T) {
 	w.putSite("{id: a, origin: first, state: up, $ttl: 1h}")
 	env := map[string]string{"NATS_URL": w.srv.URL(), "FOLD_SCHEMA": w.dir + "/proto", "TMPDIR": w.dir, "EDITOR": "sed -i.bak s/first/mine/"}
 	failed := run(t, env, "edit", "Site", "id=a", "--token", "wrong")
-	holdsAll(t, paste(t, env, commandsIn(t, failed.err, 1)[0]), "edited", "expires in 1h")
+	holdsAll(t, paste(t, env, commandsIn(t, failed.err, 1)[0]), "edited", "expires at")
 	w.expect("get Site", cli.ExitOK, `"origin":"mine","state":"up"`)
 }
 

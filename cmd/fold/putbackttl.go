@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/journal"
 	"github.com/typedfold/fold/internal/fold/restore"
 	"github.com/typedfold/fold/runtime/foldhttp"
 	"github.com/typedfold/fold/runtime/kv"
@@ -25,6 +24,7 @@ type rowLife struct {
 // restOfLife is what remains of a row's TTL.
 type restOfLife struct {
 	ttl              time.Duration
+	expires          time.Time
 	hasEnded, isLost bool
 }
 
@@ -53,5 +53,5 @@ func (l *rowLife) restOf(key string, value *foldhttp.Row) (restOfLife, error) {
 	case !l.log.Markers.MessageTTL:
 		return restOfLife{isLost: true}, nil
 	}
-	return restOfLife{ttl: journal.RestOfTTL(ttl, l.began.Add(left), l.log)}, nil
+	return restOfLife{ttl: ttl, expires: value.Time.Add(ttl)}, nil
 }

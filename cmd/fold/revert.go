@@ -8,6 +8,7 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"strconv"
 	"strings"
 	"text/tabwriter"
 
@@ -15,9 +16,11 @@ import (
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/fold/journal"
+	"github.com/typedfold/fold/internal/row/index"
 	"github.com/typedfold/fold/internal/row/rowcodec"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/protocol"
+	"github.com/typedfold/fold/runtime/store"
 )
 
 // revertExamples is how many rows the plan shows. --dry-run shows all.
@@ -25,6 +28,7 @@ const revertExamples = 10
 
 type revertFlags struct {
 	changeFlags
+	gateFlags
 	prefix    keyPrefix
 	to, until pointFlag
 	values    rowsFlags
@@ -108,6 +112,7 @@ A dry run exits as a real run would. The command writes only to the store's own 
 	c.Flags().BoolVar(&f.purged, "purged", false, "restore only the rows that a purge of the bucket removed after --to")
 	addByFlag(c, &f.by, "undo")
 	f.prefix.add(c)
+	f.addGateFlags(c)
 	addTokenFlag(c, &f.token)
 	f.addAuthor(c)
 	f.values.addValueFlags(c)
@@ -146,6 +151,9 @@ func (p *program) revert(ctx context.Context, f *revertFlags, path string, table
 	}
 	p.warnOfKeptTTL(outliving...)
 	p.warnOfOtherAuthors(f, h, r)
+	if err := p.admitRevert(ctx, f, tables, x, plan); err != nil {
+		return err
+	}
 	if f.dryRun {
 		return p.reportRevert(r, f.difference(plan, tables, len(plan.Steps))+r.text("Would write", f), plan.Err())
 	}
@@ -173,6 +181,56 @@ func (p *program) revert(ctx context.Context, f *revertFlags, path string, table
 		r.undoCommand = p.commandLine(slices.Concat([]string{"revert", path}, f.prefix.args(), points)...)
 	}
 	return p.reportRevert(r, r.text("Wrote", f), plan.Err())
+}
+
+// admitRevert passes a revert through the gate as a whole, so that it can swap unique values back.
+func (p *program) admitRevert(ctx context.Context, f *revertFlags, tables codecs, x *pair, plan *journal.Plan) error {
+	origin, err := x.bucket.Origin(ctx)
+	if err != nil {
+		return err
+	}
+	if len(tables.own) == 0 && !f.allowDuplicates {
+		if tables.own, err = p.indexedTables(ctx, x); err != nil {
+			return err
+		}
+	}
+	nodes := &keptRows{conn: x.conn, bucket: origin, named: x.bucket, writes: true}
+	rows := &askedRows{gateFlags: f.gateFlags, nodes: nodes}
+	for _, t := range tables.own {
+		nodes.tables = append(nodes.tables, t.Schema)
+	}
+	ops := plan.Ops(func(key string) (*rowcodec.Table, *index.Table) {
+		t := tables.find(key)
+		return t, rows.indexesOf(t)
+	})
+	return rows.admit(ctx, ops, strconv.Quote)
+}
+
+// indexedTables returns the tables for which the store has indexes, from the schema of the working directory. It warns
+// if there is no such schema, since an index of the store may be unique.
+func (p *program) indexedTables(ctx context.Context, x *pair) (all []*rowcodec.Table, _ error) {
+	indexed, marks := map[string]bool{}, store.WithPrefix(store.MetaKey(store.MetaIndex))
+	err := store.Each(ctx, x.store, marks, func(it store.Iterator) (bool, error) {
+		if message, _, ok := store.ParseIndexMark(it.Key()); ok {
+			indexed[message] = true
+		}
+		return true, nil
+	})
+	if err != nil || len(indexed) == 0 {
+		return nil, err
+	}
+
+	s, err := p.loadSchema(ctx, &tableFlags{})
+	if err != nil {
+		p.printWarning("unique values are not checked; give the folder of your proto files with --schema")
+		return nil, nil
+	}
+	for _, t := range s.Tables {
+		if indexed[string(t.Schema.Message)] {
+			all = append(all, t.Codec)
+		}
+	}
+	return all, nil
 }
 
 // reportRevert prints a result, and fails the command if the revert is incomplete.

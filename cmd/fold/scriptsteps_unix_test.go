@@ -173,6 +173,7 @@ func (s *scriptRun) stored() (list string) {
 	stream := s.stream("KV_test")
 	info, err := stream.Info(testkit.Context(s.t), jetstream.WithSubjectFilter(">"))
 	testkit.Must(s.t, err)
+	stream.CachedInfo().Config.AllowDirect = false // or a mirror that lags could answer
 	for _, subject := range slices.Sorted(maps.Keys(info.State.Subjects)) {
 		key := strings.TrimPrefix(subject, "$KV.test.")
 		if kv.Reserved(key) {

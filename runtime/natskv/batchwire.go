@@ -197,12 +197,17 @@ func (o *batchAttempt) message(s *batchWrite, number, carrier int) (string, nats
 
 // opHeader returns the headers of an operation, without its preconditions.
 func (b *Bucket) opHeader(op *kv.BatchOp) nats.Header {
-	h := putHeader(op.Put)
+	o := op.Put
+	o.TTL = b.stream.RestOfTTL(o)
+	h := putHeader(o)
 	if op.Kind == kv.BatchDelete {
 		_, h = deleteHeader(op.Purge)
 	}
 	if h == nil {
 		h = nats.Header{}
+	}
+	if _, hasHistory := b.stream.TTLSettings(); o.Purge && hasHistory {
+		h[kvstream.HeaderRollup] = []string{kvstream.RollupSubject}
 	}
 	if author := b.cfg.Author; author != "" && b.hasRoomFor(jsclient.MessageSize(h, op.Value)+int64(len(author))) {
 		h[kvstream.HeaderAuthor] = []string{author}

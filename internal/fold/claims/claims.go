@@ -20,6 +20,16 @@ const (
 // Claim says that a write gives a row a value. The values of two indexes never equal each other.
 type Claim struct{ Value, Key string }
 
+// Position is a revision in one of the logs that a node has had. Log counts those.
+type Position struct {
+	Log      uint32
+	Revision uint64
+}
+
+func (p Position) covers(other Position) bool {
+	return p.Log > other.Log || (p.Log == other.Log && p.Revision >= other.Revision)
+}
+
 // Set has the claims of one node. Its zero value is ready, and it is safe for concurrent use.
 type Set struct {
 	mu sync.Mutex
@@ -38,19 +48,20 @@ type Write struct {
 	rivals map[Claim]map[string][]*Write
 	ended  chan struct{}
 
-	revision uint64
-	until    time.Time
+	// began is the position that Begin was given, and stored that of the write.
+	began, stored Position
+	until         time.Time
 }
 
-// Begin registers all claims of a write at once, so that no two writes wait for each other. settled is the revision up
+// Begin registers all claims of a write at once, so that no two writes wait for each other. settled is the position up
 // to which the node's indexes have every write. The caller must call one of Stored, Unknown and Failed.
-func (s *Set) Begin(claims []Claim, settled uint64) *Write {
+func (s *Set) Begin(claims []Claim, settled Position) *Write {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.stored = s.forget(s.stored, func(w *Write) bool { return w.revision <= settled })
+	s.stored = s.forget(s.stored, func(w *Write) bool { return settled.covers(w.stored) })
 	s.unknown = s.forget(s.unknown, func(w *Write) bool { return time.Now().After(w.until) })
 
-	w := &Write{set: s, claims: claims, ended: make(chan struct{})}
+	w := &Write{set: s, claims: claims, began: settled, ended: make(chan struct{})}
 	for _, c := range claims {
 		for key, earlier := range s.writes[c.Value] {
 			if key != c.Key {
@@ -121,9 +132,13 @@ func (w *Write) Rivals(ctx context.Context, c Claim, skip func(key string) bool)
 	return keys, nil
 }
 
-// Stored ends a write that has the revision.
-func (w *Write) Stored(revision uint64) {
-	w.revision = revision
+// Stored ends a write that has a position. If the node had passed that already, the write is in a log that the node
+// has yet to notice.
+func (w *Write) Stored(at Position) {
+	w.stored = at
+	if w.began.covers(at) && at.Revision != 0 {
+		w.stored.Log = w.began.Log + 1
+	}
 	w.end(&w.set.stored)
 }
 

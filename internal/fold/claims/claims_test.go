@@ -16,7 +16,7 @@ func skipNone(string) bool { return false }
 func wantRivals(t *testing.T, s *Set, settled uint64, want string) {
 	t.Helper()
 	c := Claim{"v", "new"}
-	w := s.Begin([]Claim{c}, settled)
+	w := s.Begin([]Claim{c}, Position{Revision: settled})
 	defer w.Failed()
 	if keys, err := w.Rivals(t.Context(), c, skipNone); strings.Join(keys, " ") != want || err != nil {
 		t.Errorf("got the rivals %q and %v, want %q", keys, err, want)
@@ -26,10 +26,10 @@ func wantRivals(t *testing.T, s *Set, settled uint64, want string) {
 func TestAWriteIsRememberedUntilTheNodeCanSeeIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var s Set
-		s.Begin([]Claim{{"v", "stored"}, {"other", "x"}}, 0).Stored(7)
-		s.Begin([]Claim{{"v", "unknown"}}, 0).Unknown()
-		s.Begin([]Claim{{"v", "failed"}}, 0).Failed()
-		s.Begin([]Claim{{"v", "new"}}, 0).Stored(8)
+		s.Begin([]Claim{{"v", "stored"}, {"other", "x"}}, Position{}).Stored(Position{Revision: 7})
+		s.Begin([]Claim{{"v", "unknown"}}, Position{}).Unknown()
+		s.Begin([]Claim{{"v", "failed"}}, Position{}).Failed()
+		s.Begin([]Claim{{"v", "new"}}, Position{}).Stored(Position{Revision: 8})
 
 		wantRivals(t, &s, 6, "stored unknown")
 		wantRivals(t, &s, 8, "unknown")
@@ -41,11 +41,25 @@ func TestAWriteIsRememberedUntilTheNodeCanSeeIt(t *testing.T) {
 	})
 }
 
+func TestAWriteToANewLogIsRememberedUntilTheNodeHasThatLog(t *testing.T) {
+	for name, stored := range map[string]Position{"noticed": {Log: 1, Revision: 3}, "unnoticed": {Revision: 3}} {
+		t.Run(name, func(t *testing.T) {
+			var s Set
+			s.Begin([]Claim{{"v", "stored"}}, Position{Revision: 50}).Stored(stored)
+			wantRivals(t, &s, 50, "stored")
+
+			s.Begin(nil, Position{Log: 1, Revision: 3}).Failed()
+			wantRivals(t, &s, 50, "")
+		})
+	}
+}
+
 func TestAWriteWaitsOnlyForEarlierOnesOfOtherRows(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var s Set
 		a, b := Claim{"v", "a"}, Claim{"v", "b"}
-		first, again, second := s.Begin([]Claim{a}, 0), s.Begin([]Claim{a}, 0), s.Begin([]Claim{b}, 0)
+		begin := func(c Claim) *Write { return s.Begin([]Claim{c}, Position{}) }
+		first, again, second := begin(a), begin(a), begin(b)
 		for _, w := range []*Write{first, again} {
 			if keys, err := w.Rivals(t.Context(), a, skipNone); len(keys) > 0 || err != nil {
 				t.Errorf("an earlier write has the rivals %q and %v, want none", keys, err)
@@ -63,7 +77,7 @@ func TestAWriteWaitsOnlyForEarlierOnesOfOtherRows(t *testing.T) {
 			t.Errorf("got %q and %v for a row that the batch rewrites, want no rival", keys, err)
 		}
 
-		first.Stored(1)
+		first.Stored(Position{Revision: 1})
 		if keys, err := second.Rivals(t.Context(), b, skipNone); len(keys) != 1 || err != nil {
 			t.Errorf("got %q and %v, want the rival a", keys, err)
 		}
@@ -73,7 +87,7 @@ func TestAWriteWaitsOnlyForEarlierOnesOfOtherRows(t *testing.T) {
 func TestMemoryIsBoundedOnANodeThatAppliesNothing(t *testing.T) {
 	var s Set
 	for i := range maxRemembered + 1000 {
-		s.Begin([]Claim{{fmt.Sprint(i), "key"}}, 0).Stored(uint64(i + 1))
+		s.Begin([]Claim{{fmt.Sprint(i), "key"}}, Position{}).Stored(Position{Revision: uint64(i + 1)})
 	}
 	if len(s.writes) > maxRemembered+1 {
 		t.Errorf("the set has %d values, want at most %d", len(s.writes), maxRemembered+1)

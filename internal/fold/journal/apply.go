@@ -6,8 +6,11 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/typedfold/fold/internal/fold/gate"
 	"github.com/typedfold/fold/internal/fold/plan"
 	"github.com/typedfold/fold/internal/kv/eviction"
+	"github.com/typedfold/fold/internal/row/index"
+	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -86,7 +89,9 @@ func (p *Plan) changes(log kv.LogInfo) []plan.Change {
 		c := plan.Change{Kind: plan.Add, Key: s.Key, Old: plan.Stored{Op: k.lastOp, Revision: k.lastAt.Revision}}
 		switch {
 		case s.Then.Exists:
-			c.New = plan.Value{Bytes: s.Then.Bytes, ContentType: s.Then.ContentType, TTL: RestOfTTL(s.Then.TTL, s.expires, log)}
+			c.New = plan.Value{Bytes: s.Then.Bytes, ContentType: s.Then.ContentType}
+			c.New.Restore(s.Then.TTL, s.expires, log)
+			c.Old.TTL, c.Old.UnixNano = s.Now.TTL, s.Now.Written.UnixNano
 			if seen.LastIsPut {
 				c.Kind = plan.Update
 			}
@@ -114,4 +119,25 @@ func noteOutcomes(steps map[string]*Step, changes []plan.Change) (deletes []plan
 		}
 	}
 	return deletes
+}
+
+// Ops returns the writes for the gate. table returns gate.Op.Table and gate.Op.Indexes for a key.
+func (p *Plan) Ops(table func(key string) (*rowcodec.Table, *index.Table)) (ops []gate.Op) {
+	for _, s := range p.Steps {
+		if s.Verdict != protocol.RevertWrite {
+			continue
+		}
+		op := gate.Op{Old: &kv.Update{Key: s.Key}, IsPlanned: true}
+		op.Key, op.Value, op.Put.ContentType = s.Key, s.Then.Bytes, s.Then.ContentType
+		op.Kind, op.At = kv.BatchUpdate, kv.Revision(s.Now.Written.Revision)
+		if !s.Then.Exists {
+			op.Kind = kv.BatchDelete
+		}
+		if s.Now.Exists {
+			op.Old.Op, op.Old.Value, op.Old.ContentType = kv.OpPut, s.Now.Bytes, s.Now.ContentType
+		}
+		op.Table, op.Indexes = table(s.Key)
+		ops = append(ops, op)
+	}
+	return ops
 }

@@ -95,19 +95,6 @@ func (h *History) skipped(c *Change) error {
 		c.Skip.After.Revision, c.At.Revision, Stamp(c.At.UnixNano), c.Key), hint}
 }
 
-// RestOfTTL returns the TTL with which to write a value again. expires is zero for a row that its table keeps, which gets all of
-// it. A bucket with a history has a shortest TTL, which is that of its markers.
-func RestOfTTL(ttl time.Duration, expires time.Time, log kv.LogInfo) time.Duration {
-	if expires.IsZero() || ttl <= 0 {
-		return max(ttl, 0)
-	}
-	shortest := time.Second
-	if log.Retention.History {
-		shortest = max(shortest, time.Duration(log.Markers.MarkerTTL))
-	}
-	return min(max(time.Until(expires), shortest), ttl)
-}
-
 // Revisions returns the first and the last revision that Write has written, or zeros.
 func (p *Plan) Revisions() (first, last uint64) {
 	for _, s := range p.Steps {

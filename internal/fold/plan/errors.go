@@ -3,11 +3,13 @@ package plan
 import (
 	"errors"
 	"fmt"
+
+	"github.com/typedfold/fold/internal/fold/gate"
 )
 
 var (
 	// ErrDuplicate means that two rows would have one key, or one value in a unique index.
-	ErrDuplicate = errors.New("duplicate")
+	ErrDuplicate = gate.ErrDuplicate
 	// ErrOwned means that a plan would write a session's row.
 	ErrOwned = errors.New("a session owns the row")
 )

@@ -3,15 +3,36 @@ package plan
 import (
 	"bytes"
 	"fmt"
+
+	"github.com/typedfold/fold/internal/fold/gate"
+	"github.com/typedfold/fold/runtime/kv"
 )
 
 // merge sets c.New to the wanted row, with the status of c.Old and what c.Old has beyond the schema.
 // It reports whether c.Old is that row already, apart from its TTL. It refuses a change that the status makes invalid.
 func (p *Plan) merge(c *Change) (same bool, err error) {
-	if same, err = c.merge(); err != nil || same {
+	same, err = c.merge()
+	keepsNever := c.Old.TTL < 0 && c.New.TTL == 0 && !c.wanted.NoTTL
+	if c.Old.Exists() && (c.wanted.KeepsTTL || keepsNever) {
+		kept := gate.Keeping(kv.PutOptions{}, c.Old.At(c.Key))
+		c.New.TTL, c.New.Expires = kept.TTL, kept.Expires
+	}
+	if err != nil || same {
 		return same, err
 	}
 	return false, p.checkStatus(c)
+}
+
+// HasWantedTTL reports whether the old value's TTL is no difference. One that is the rest of an earlier TTL, as after
+// the write of a status, counts as any.
+func (c *Change) HasWantedTTL() bool {
+	switch {
+	case c.New.Expires != 0:
+		return c.New.Expires == c.Old.At(c.Key).Deadline()
+	case c.Old.Expires != 0:
+		return c.New.TTL > 0
+	}
+	return c.New.sameTTL(&c.Old.Value) && (c.New.TTL < 0) == (c.Old.TTL < 0)
 }
 
 // checkStatus returns an error if the wanted row is valid, but not with the status in c.New.

@@ -16,6 +16,8 @@ type Upcoming struct {
 	Reloads bool
 	// HasTTLs is false if the store records no TTL.
 	HasTTLs bool
+	// OwesAudit is true if the store may have missed a change.
+	OwesAudit bool
 }
 
 // reloads returns Upcoming.Reloads for the flush in progress. It runs on the loop.

@@ -7,6 +7,7 @@ import (
 	"github.com/typedfold/fold/internal/kv/eviction"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -28,8 +29,6 @@ func nextBoundedTo(was layout.BoundedTo, log kv.LogInfo) layout.BoundedTo {
 	created := log.Created.UnixNano()
 	switch {
 	case !eviction.Of(log.Retention).OnlyByTTL():
-		return layout.BoundedTo{}
-	case log.Reserved > 0: // a fence record never expires, so First says nothing about a limit
 		return layout.BoundedTo{}
 	case was.Log == created:
 		return was
@@ -57,6 +56,10 @@ func (f *Follower) voidsBoundedTo(log kv.LogInfo) bool {
 func (f *Follower) hasEnded(ctx context.Context, log kv.LogInfo) func(key string, revision uint64) bool {
 	bounded := *f.boundedTo.Load()
 	isKnown := bounded.Log != 0 && nextBoundedTo(bounded, log) == bounded
+	if log.Reserved > 0 { // a fence record never expires, so First says nothing about a limit
+		isKnown = isKnown && !f.fill.wasBounded.Load()
+	}
+	first := sync.OnceValue(func() uint64 { return f.firstMortal(ctx, log) })
 	mayEnd := func(key string, revision uint64) bool {
 		return isKnown && revision > bounded.Revision && f.cfg.EndsWithTTL(key)
 	}
@@ -64,7 +67,7 @@ func (f *Follower) hasEnded(ctx context.Context, log kv.LogInfo) func(key string
 	isAlone := sync.OnceValue(func() bool {
 		gone := 0
 		err := store.EachRow(ctx, f.cfg.Store, kv.AllKeys(), func(key string, r store.Record) (bool, error) {
-			if r.Version.Seq() >= log.First || !mayEnd(key, r.Version.Seq()) {
+			if r.Version.Seq() >= first() || !mayEnd(key, r.Version.Seq()) {
 				return true, nil
 			}
 			ttl, err := store.TTLOf(f.cfg.Store, key, r.Version.Seq())
@@ -76,6 +79,29 @@ func (f *Follower) hasEnded(ctx context.Context, log kv.LogInfo) func(key string
 		return err == nil && gone < 2
 	})
 	return func(key string, revision uint64) bool {
-		return mayEnd(key, revision) && (revision >= log.First || isAlone())
+		return mayEnd(key, revision) && (revision >= first() || isAlone())
 	}
+}
+
+// firstMortal returns the log's first revision that is not of a reserved key, or a later one if it can't tell.
+func (f *Follower) firstMortal(ctx context.Context, log kv.LogInfo) uint64 {
+	const maxReads = 16
+	if log.Reserved == 0 {
+		return log.First
+	}
+	from := log.First
+	for i := 0; i < maxReads && f.logHas.Seeker != nil; i++ {
+		e, err := f.logHas.Seeker.EntryFrom(ctx, from)
+		if err != nil {
+			break
+		}
+		if !kv.Reserved(e.Key) && e.TTL >= 0 {
+			return e.Version.Seq()
+		}
+		from = e.Version.Seq() + 1
+		if e.Key == kv.FenceKey(0) { // one batch has written all keys of the record
+			from += protocol.FenceKeys - 1
+		}
+	}
+	return log.Last + 1
 }

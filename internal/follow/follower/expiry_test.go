@@ -92,3 +92,27 @@ func TestGoneAgreesWithAPlainScan(t *testing.T) {
 		t.Errorf("%d rows removed with %d scans in %d rounds", removed, s.scans, rounds)
 	}
 }
+
+func TestAStartReadsNoRowBeforeTheNextDeadline(t *testing.T) {
+	const second = int64(time.Second)
+	inner := testkit.Value(logstore.Open(filepath.Join(t.TempDir(), "fold.log"), logstore.Options{}))
+	defer func() { _ = inner.Close() }()
+	row := kv.Update{Key: "a", Op: kv.OpPut, Version: kv.Revision(1), UnixNano: second, TTL: time.Minute}
+	batch := store.Batch{Updates: []kv.Update{row}, Ops: []store.Op{store.TTLOp(&row)}}
+	testkit.Must(t, inner.Apply(t.Context(), &batch, kv.CursorAt(1)))
+
+	s := &countingStore{Store: inner}
+	x := newExpiryIndex(s, kv.AllKeys(), func(string) bool { return false })
+	x.ends, x.onlyEnding = func(string) bool { return true }, true
+	x.StartAt(row.Deadline())
+	for _, step := range []struct {
+		now         int64
+		rows, scans int
+	}{{60 * second, 0, 0}, {62 * second, 1, 1}} {
+		rows, err := x.Gone(t.Context(), protocol.RowSeen{TTLs: true, First: 1, Now: step.now}, 0, 10)
+		if len(rows) != step.rows || s.scans != step.scans || x.Floor() != row.Deadline() || err != nil {
+			t.Errorf("at %d: got %d rows, %d scans, the floor %d and %v; want %d, %d and %d",
+				step.now, len(rows), s.scans, x.Floor(), err, step.rows, step.scans, row.Deadline())
+		}
+	}
+}

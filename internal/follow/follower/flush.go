@@ -125,9 +125,16 @@ func (f *Follower) apply(flush machine.Flush) (err error) {
 		if ops, err = f.notes.appendOps(ops, f.cfg.Store, f.cfg.Tables, f.flush.batches); err != nil {
 			return fmt.Errorf("read the marks of unconfirmed rows: %w", err)
 		}
+		if err := f.noteMarkedGraves(b.Updates); err != nil {
+			return fmt.Errorf("read the records of TTLs: %w", err)
+		}
+		ops = f.appendNextDeadline(ops, b.Updates, flush.Cursor)
 	}
 	if f.cfg.Journal != nil {
-		f.cfg.Journal(Upcoming{flush.Cursor, f.log.getIdentity().CreatedUnixNano, f.flush.reloads, f.notes.hasTTLs})
+		f.cfg.Journal(Upcoming{
+			Cursor: flush.Cursor, Log: f.log.getIdentity().CreatedUnixNano, Reloads: f.flush.reloads,
+			HasTTLs: f.notes.hasTTLs, OwesAudit: flush.PendingAudit.Why != 0,
+		})
 	}
 	defer func() { f.cfg.Handler.EndCommit(err) }()
 	defer func() {
@@ -167,11 +174,10 @@ func (f *Follower) noteCommit(flush machine.Flush) {
 	if f.sweeper == nil {
 		return
 	}
-	if f.notes.hasTTLs {
-		f.sweeper.need()
-	}
+	f.noteTTLs()
 	for _, b := range f.flush.batches {
 		f.sweeper.rows.Add(b.Updates)
+		f.sweeper.graves.forget(b)
 		if len(b.notes()) > 0 { // deadlines may have changed
 			f.sweeper.rows.Reset()
 		}

@@ -134,9 +134,7 @@ func New(cfg Config) *Follower {
 	if cfg.Store != nil {
 		f.draft.Cursor, f.loadErr = cfg.Store.Cursor(), f.load()
 		f.draft.Unconfirmed = uint64(f.notes.unconfirmed.Load())
-		if f.sweeper != nil && f.notes.hasTTLs {
-			f.sweeper.need()
-		}
+		f.noteTTLs()
 	}
 	f.consistency.reset()
 	f.updateConsistency(&f.draft)

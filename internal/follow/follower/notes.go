@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/repair"
@@ -32,6 +33,7 @@ func (n *rowNotes) load(g store.Getter) (err error) {
 func (n *rowNotes) appendOps(ops []store.Op, g store.Getter, tables repair.Tables, batches []*Batch) ([]store.Op, error) {
 	var marks map[string]bool // what each key's mark becomes
 	n.delta = 0
+	shortenings := newShortenings(g, batches)
 	if n.unconfirmed.Load() > 0 || slices.ContainsFunc(batches, (*Batch).Injected) {
 		marks = map[string]bool{}
 	}
@@ -45,6 +47,11 @@ func (n *rowNotes) appendOps(ops []store.Op, g store.Getter, tables repair.Table
 			changesTTL := (u.TTL != 0 && u.Op == kv.OpPut) || u.Op.Removes()
 			if (n.hasTTLs || u.TTL != 0) && (changesTTL || tables.KindOf(u.Key) == protocol.RowMirrored) {
 				ops = n.appendTTL(ops, u)
+			}
+			if shortens, err := shortenings.see(u); err != nil {
+				return ops, err
+			} else if shortens {
+				layout.MarkShortened(&ops[len(ops)-1])
 			}
 			if n.unconfirmed.Load() > 0 && u.Op != kv.OpAgedOut {
 				marks[u.Key] = false

@@ -88,7 +88,10 @@ func (f *Follower) load() (err error) {
 	if err := f.loadFill(facts); err != nil {
 		return err
 	}
-	return f.notes.load(s)
+	if err := f.notes.load(s); err != nil {
+		return err
+	}
+	return f.loadNextDeadline()
 }
 
 // loading reports whether a store at a cursor and a settled revision lacks part of what the log held at its first load.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/typedfold/fold/internal/kv/eviction"
@@ -51,6 +52,12 @@ type sweeper struct {
 	// needed is closed by need, once there may be a row to remove. Until then, the sweeper has no timer.
 	needed chan struct{}
 	need   func()
+
+	waiters sweepWaiters
+	graves  graves
+	// hasTTLs follows rowNotes.hasTTLs.
+	hasTTLs    atomic.Bool
+	endingRows uint64
 }
 
 // mirrors reports whether a table drops the rows that age out.
@@ -73,6 +80,7 @@ func newSweeper(cfg *Config) *sweeper {
 	mirrored := func(key string) bool { return scope.Contains(key) && tables.KindOf(key) == protocol.RowMirrored }
 	rows := newExpiryIndex(cfg.Store, cfg.MirroredKeys, mirrored)
 	s := &sweeper{rows: rows, turn: make(chan struct{}, 1), needed: make(chan struct{})}
+	s.waiters.wake, s.endingRows = make(chan struct{}, 1), endingRows(cfg)
 	s.need = sync.OnceFunc(func() { close(s.needed) })
 	if ends := cfg.EndsWithTTL; ends != nil {
 		s.rows.ends = func(key string) bool { return scope.Contains(key) && ends(key) }
@@ -114,7 +122,7 @@ func (f *Follower) sweepWhileOpen(ow *openWatch) {
 	if !f.sweepUntilDone(ow, r) || !f.post(firstSweepEnded{}) {
 		return
 	}
-	for busy := true; !endsWithin(ow.ctx.Done(), sweepTick+jitter.Below(sweepTick)); {
+	for busy := true; f.serveWaiters(ow, sweepTick+jitter.Below(sweepTick)); {
 		next := f.nextReading(ow.ctx, r, busy)
 		if next == nil {
 			continue
@@ -129,11 +137,28 @@ func (f *Follower) sweepWhileOpen(ow *openWatch) {
 	}
 }
 
+// serveWaiters sweeps for the callers of AwaitExpiries, for some time. It returns false if the watch ends.
+func (f *Follower) serveWaiters(ow *openWatch, d time.Duration) bool {
+	waiters, timeout := &f.sweeper.waiters, time.After(d)
+	for {
+		select {
+		case <-ow.ctx.Done():
+			return false
+		case <-timeout:
+			return true
+		case <-waiters.wake:
+		}
+		if waiters.serve(func() error { return f.sweepNow(ow) }) != nil { // an ordinary sweep reports the failure
+			return !endsWithin(ow.ctx.Done(), pace.Jitter(sweepTick))
+		}
+	}
+}
+
 // sweepUntilDone repeats a sweep until it succeeds. It returns false if the watch ends first.
 func (f *Follower) sweepUntilDone(ow *openWatch, r *reading) bool {
 	began, warned := time.Now(), false
 	for {
-		err := f.sweep(ow, r)
+		err := f.sweep(ow, r, 0)
 		if err == nil || errors.Is(err, errWatchGone) || ow.ctx.Err() != nil {
 			return err == nil
 		}
@@ -162,13 +187,7 @@ func (f *Follower) nextReading(ctx context.Context, swept *reading, busy bool) *
 	bySize := f.mirrors() && eviction.Of(info.Retention).BySize()
 	mayMissWrites := busy && !f.cfg.Scope.IsAll()
 	due := bySize && (mayMissWrites || f.Status().Cursor.Revision() > info.Last)
-	if !due {
-		guess := seenAt(info, info.Last)
-		guess.Now, guess.TTLs = guess.Now+time.Since(swept.at).Nanoseconds(), true
-		rows, err := f.sweeper.rows.Gone(ctx, guess, info.Retention.MaxAge.Nanoseconds(), 1)
-		due = len(rows) > 0 || err != nil
-	}
-	if !due {
+	if !due && !f.seemsDue(ctx, swept, 0) {
 		return nil
 	}
 	r, err := f.readLog(ctx)
@@ -191,25 +210,34 @@ func seenAt(info kv.LogInfo, applied uint64) protocol.RowSeen {
 	return s
 }
 
-// sweep removes the rows that had left the log at the time of a reading.
-func (f *Follower) sweep(ow *openWatch, r *reading) error {
+// sweep removes the rows that had left the log at the time of a reading. It takes the server's time to be ahead by
+// some duration.
+func (f *Follower) sweep(ow *openWatch, r *reading, ahead time.Duration) error {
 	if !f.evicts(r.info) {
 		return nil
 	}
+	await := f.waitCursor
+	if ahead > 0 { // somebody waits, and a fold with a scope would learn late of the writes of other keys
+		await = f.WaitSettled
+	}
 	for readings := 1; ; readings++ {
 		wait, cancel := context.WithTimeout(ow.ctx, sweepWait)
-		err := f.waitCursor(wait, r.info.Last)
+		err := await(wait, r.info.Last)
 		cancel()
 		if err != nil {
 			return err
 		}
-		if sure := protocol.SuccessorsApplied(r.asked, ow.skipped.Load()); sure || readings == sweepReadings {
-			return f.removeGone(ow, r.info, sure)
+		info := r.info
+		if !info.ServerTime.IsZero() {
+			info.ServerTime = info.ServerTime.Add(ahead)
 		}
-		if rows, _, err := f.goneRows(ow, r.info, sweepReadings); err != nil {
+		if sure := protocol.SuccessorsApplied(r.asked, ow.skipped.Load()); sure || readings == sweepReadings {
+			return f.removeGone(ow, info, sure)
+		}
+		if rows, _, err := f.goneRows(ow, info, sweepReadings); err != nil {
 			return err
 		} else if len(rows) <= readings { // reading those keys is no dearer
-			return f.removeGone(ow, r.info, false)
+			return f.removeGone(ow, info, false)
 		}
 		if r, err = f.readLog(ow.ctx); err != nil {
 			return err
@@ -245,6 +273,9 @@ func (f *Follower) removeGone(ow *openWatch, info kv.LogInfo, sure bool) error {
 		}
 		read, err := f.reread(ow.ctx, unsure, applied)
 		if changes = append(changes, read...); err != nil || len(changes) == 0 {
+			return err
+		}
+		if err := f.noteGraves(changes, info); err != nil {
 			return err
 		}
 		for i := range changes { // a table that keeps evicted rows would ignore OpAgedOut

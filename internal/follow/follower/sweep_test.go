@@ -42,7 +42,7 @@ func TestSweepKeepsAKeyThatIsRewrittenAfterTheReading(t *testing.T) {
 		f.m, _ = machine.New(machine.Config{}, kv.Cursor{Version: j3.Version, SeenEvicting: true}, kv.PendingAudit{})
 		f.updateStatus()
 		done := make(chan error, 1)
-		go func() { done <- f.sweep(ow, ow.reading) }()
+		go func() { done <- f.sweep(ow, ow.reading, 0) }()
 		synctest.Wait()
 		if len(f.inbox) > 0 {
 			t.Fatalf("the sweep removes %v, which has a value at revision %v", (<-f.inbox).(changesInjected).batch.injected.changes[0].Key, k4.Version)

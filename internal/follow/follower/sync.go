@@ -33,8 +33,9 @@ type syncRound struct {
 	err    error
 }
 
-// Sync blocks until the settled revision covers every write that was acknowledged before the call. It fails like
-// WaitSettled, with the next denial of a watch, or with the error of reading the head or of the start's audit.
+// Sync blocks until the settled revision covers every write that was acknowledged before the call, and the rows
+// that had expired are gone. It fails like WaitSettled, with the next denial of a watch, or with the error of reading
+// the head or of the start's audit.
 func (f *Follower) Sync(ctx context.Context) error {
 	log := f.logHas.Syncer
 	if log == nil {
@@ -69,7 +70,10 @@ func (f *Follower) Sync(ctx context.Context) error {
 			return err
 		}
 		if step == protocol.SyncDone {
-			return f.AwaitFill(ctx)
+			if err := f.AwaitFill(ctx); err != nil {
+				return err
+			}
+			return f.AwaitExpiries(ctx)
 		}
 	}
 }

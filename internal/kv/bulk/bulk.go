@@ -23,11 +23,16 @@ type Bucket interface{ Bulk() Log }
 type Log interface {
 	// Origin returns the bucket that stores the writes, which is another one for a mirror.
 	Origin(ctx context.Context) (kv.Bucket, error)
+	// Created returns when the bucket was created, as of its cached settings. The bucket must be open.
+	Created() time.Time
 	// MaxBatch returns the most messages of an atomic batch.
 	MaxBatch() int
 	// MayHaveTwoLeaders reports whether a replica was unreachable at the last call of Info. Confirming a read of one
 	// key then takes a write.
 	MayHaveTwoLeaders() bool
+	// TTLSettings reports whether a value may have a TTL, and whether a key may have earlier values. It sends no
+	// request once the bucket is open.
+	TTLSettings(ctx context.Context) (hasTTLs, hasHistory bool, err error)
 	// IsDisconnect reports whether a request failed because the connection broke.
 	IsDisconnect(err error) bool
 	// IsDenied reports whether the user lacks the permission for a request.

@@ -35,6 +35,7 @@ func (src *Source) ListFrom(
 	visited := false
 	noteVisit := func(u *kv.Update) bool {
 		visited = true
+		src.stream.EndIfOverdue(u)
 		return visit(u)
 	}
 

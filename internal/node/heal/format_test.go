@@ -10,6 +10,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/fold/gate"
 	"github.com/typedfold/fold/internal/fold/shares"
 	"github.com/typedfold/fold/internal/follow/kept"
 	"github.com/typedfold/fold/internal/nats/natsperm"
@@ -157,4 +158,19 @@ func TestFormatOfTheQuestionForOffers(t *testing.T) {
 	q := offerQuestion{Prefixes: []string{"a."}, AsOf: 1, Announces: true}
 	const want = `{"prefixes":["a."],"as_of":"1","announces":true}`
 	testkit.Released(t, "the question for offers", testkit.Value(json.Marshal(q)), want)
+}
+
+func TestFormatOfTheQuestionsOfCommands(t *testing.T) {
+	testkit.Released(t, "the group for rivals", rivalsGroup("a"), "rivals-ca978112ca1b")
+	testkit.Released(t, "a writer's question", fmt.Sprint(writerHeader, " ", holdsNothing), "Fold-Writer none")
+
+	spelled := gate.Spelled{Key: "a", Value: []byte("v"), ContentType: "c", Deletes: true}
+	q := rivalsQuestion{AsOf: 1, Query: gate.Query{Tuples: [][]byte{[]byte("t")}, Spelled: []gate.Spelled{spelled}}}
+	testkit.Released(t, "the question for rivals", testkit.Value(json.Marshal(q)),
+		`{"as_of":"1","tuples":["dA=="],"spelled":[{"key":"a","value":"dg==","content_type":"c","deletes":true}]}`)
+
+	row := gate.Served{Revision: 2, UnixNano: 3, IsRejected: true, HasExpired: true, Outlasts: true, Value: []byte("v")}
+	a := gate.Answer{Rivals: []gate.Rival{{Key: "b", Tuple: []byte("t"), TwinOf: "a", Served: row}}, Rejects: true}
+	testkit.Released(t, "its answer", testkit.Value(json.Marshal(a)), `{"rivals":[{"key":"b","tuple":"dA==",`+
+		`"twin_of":"a","revision":"2","unix_nano":"3","rejected":true,"expired":true,"outlasts":true}],"rejects":true}`)
 }

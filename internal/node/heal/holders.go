@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
@@ -40,10 +41,15 @@ const (
 	holdsLost = ""
 	// keepsEvicted comes from a node that follows the asker's bucket, and keeps rows that the bucket has evicted.
 	keepsEvicted = "kept"
+	// holdsNothing is only for a writer, who would otherwise wait.
+	holdsNothing = "none"
 )
 
 // logHeader has the creation time of the asker's bucket. It is left out if the bucket is missing.
 const logHeader = "Fold-Log"
+
+// writerHeader is set by a command that is about to write. It also asks about a bucket that was restored.
+const writerHeader = "Fold-Writer"
 
 // answerAsHolder adds a task that listens for as long as the node may have something to reply.
 func (n *node) answerAsHolder() {
@@ -51,7 +57,9 @@ func (n *node) answerAsHolder() {
 		if !strings.HasPrefix(m.Reply, natsperm.HolderReply(n.Bucket)) || !n.Domains().mayBe(string(m.Data)) {
 			return
 		}
-		if reply, ok := n.holderReply(m.Header.Get(logHeader)); ok {
+		if m.Header.Get(writerHeader) != "" {
+			_ = m.Respond([]byte(n.writerReply()))
+		} else if reply, ok := n.holderReply(m.Header.Get(logHeader)); ok {
 			_ = m.Respond([]byte(reply))
 		}
 	}}
@@ -60,6 +68,8 @@ func (n *node) answerAsHolder() {
 		// A holder in another domain, or a node of another bucket, must not take the question.
 		queue := fmt.Sprint("holders.", n.Domains().ofBucket(), ".", n.f.LogCreated())
 		switch {
+		case n.holdsLost(&s):
+			queue += ".lost"
 		case n.mayHoldLost(&s):
 		case n.hasEvicted.Load():
 			queue += ".kept"
@@ -89,6 +99,21 @@ func (n *node) mayHoldLost(s *follower.Status) bool {
 	return hasServed && (s.WatchErr != nil || s.LogChanged()) && n.f.KeepsRowsOfLostBucket()
 }
 
+// holdsLost reports whether the node knows that the bucket has lost writes which a recovery would take from it.
+func (n *node) holdsLost(s *follower.Status) bool {
+	return n.mayHoldLost(s) && s.LogChanged() && !capability.Of(n.f.Store()).InMemory
+}
+
+func (n *node) writerReply() string {
+	switch s := n.f.Status(); {
+	case n.holdsLost(&s):
+		return holdsLost
+	case n.hasEvicted.Load():
+		return keepsEvicted
+	}
+	return holdsNothing
+}
+
 // holderReply returns the reply to a node that has found the bucket with a creation time, or none. It returns false if
 // there is nothing to say.
 func (n *node) holderReply(log string) (reply string, ok bool) {
@@ -106,19 +131,55 @@ func (n *node) holderReply(log string) (reply string, ok bool) {
 // ask gets no reply.
 func askHolders(ctx context.Context, nc *nats.Conn, bucket string, domains Domains, log int64) (reply string, ok bool) {
 	natsperm.Expect(nc, natsperm.HolderAsk(bucket), natsperm.HolderReply(bucket))
-	msg := &nats.Msg{
-		Subject: natsperm.HolderAsk(bucket), Reply: natsperm.HolderReply(bucket) + rand.Text(),
-		Data: []byte(domains.ofBucket()),
-	}
-	if log != 0 {
-		msg.Header = nats.Header{logHeader: {fmt.Sprint(log)}}
-	}
-	end, _ := request(ctx, nc, msg, replyTimeout, func(m *nats.Msg) bool {
+	end, _ := request(ctx, nc, holderQuestion(bucket, domains, log), replyTimeout, func(m *nats.Msg) bool {
 		reply = string(m.Data)
 		return true
 	})
 	return reply, end == answered
 }
+
+func holderQuestion(bucket string, domains Domains, log int64) *nats.Msg {
+	msg := &nats.Msg{
+		Subject: natsperm.HolderAsk(bucket), Reply: natsperm.HolderReply(bucket) + rand.Text(),
+		Header: nats.Header{}, Data: []byte(domains.ofBucket()),
+	}
+	if log != 0 {
+		msg.Header.Set(logHeader, fmt.Sprint(log))
+	}
+	return msg
+}
+
+// Standing says which rows the running nodes have and the bucket lacks.
+type Standing struct {
+	// IsLost is true if the bucket was re-created or restored, and is not yet recovered.
+	IsLost bool
+	// KeepsEvicted is true if a node keeps evicted rows, even if the bucket no longer has a limit.
+	KeepsEvicted bool
+}
+
+// AskStanding asks for a command that is about to write. log is the creation time of the bucket. On an ordinary day no
+// node listens, and the server says so at once. A user who may not ask gets the zero value.
+func AskStanding(ctx context.Context, js jetstream.JetStream, bucket string, log int64) (s Standing) {
+	domains := Domains{Named: jsapi.Domain(jsapi.Prefix(js)), OfServer: js.Conn().ConnectedDomain()}
+	natsperm.Expect(js.Conn(), natsperm.HolderAsk(bucket), natsperm.HolderReply(bucket))
+	msg := holderQuestion(bucket, domains, log)
+	msg.Header.Set(writerHeader, "true")
+
+	asking, stop := context.WithCancel(ctx)
+	defer stop()
+	began := time.Now()
+	_, _ = request(asking, js.Conn(), msg, commandPatience, func(m *nats.Msg) bool {
+		time.AfterFunc(writerWindow+time.Since(began), stop) // a distant node takes about as long again
+		s.KeepsEvicted = s.KeepsEvicted || string(m.Data) == keepsEvicted
+		s.IsLost = string(m.Data) == holdsLost
+		return s.IsLost
+	})
+	s.IsLost = s.IsLost && !isRecovered(ctx, js, bucket, log)
+	return s
+}
+
+// writerWindow is how long AskStanding waits for a holder after another node's reply.
+const writerWindow = 50 * time.Millisecond
 
 // CheckNoHolder returns a *HeldError if a running node holds the rows of an earlier bucket of this name, and no
 // recovery has finished. log is the creation time of the bucket, or 0 if it is missing. A user who may not ask gets nil.

@@ -57,6 +57,7 @@ type node struct {
 func PassRowsOn(c Config, p Peering, f *runtime.Fold) {
 	c.Logger = cmp.Or(c.Logger, slog.Default())
 	n := &node{Config: c, Peering: p, fold: f, f: core.Follower(f), tasks: core.Tasks(f)}
+	n.answerRivals()
 	if len(n.f.KeptTables()) == 0 {
 		return
 	}

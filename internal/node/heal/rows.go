@@ -49,16 +49,22 @@ func seriesKey(bucket string, scope kv.Scope) string {
 	return fmt.Sprintf("%s-%.6x", bucket, sha256.Sum256([]byte(scope.String())))
 }
 
+// AskNodes waits firstPatience for an answer, and laterPatience once a group was silent. Every group is silent beside a
+// tool that subscribes to all subjects.
+const firstPatience, laterPatience = 1500 * time.Millisecond, 400 * time.Millisecond
+
 // AskNodes returns a function that asks the nodes which follow a log, and drop none of the tables with these key
 // patterns. Its error matches kept.ErrNoAnswer if none answers, or if the user may not ask.
 func AskNodes(nc *nats.Conn, log kv.LogInfo, tables []string) kept.Ask {
 	return func(ctx context.Context, q *kept.Question) (kept.Answer, error) {
-		failure := kept.ErrNoAnswer
+		failure, patience := kept.ErrNoAnswer, firstPatience
 		for _, group := range []string{rowsOfComplete, rowsOfAny, rowsOfScopes} {
 			var answer kept.Answer
 			var malformed error
 			subject := subjectOf(log.Bucket, log.Bucket, transport.End(log).Log, group)
-			end, err := rowQuestion(nc, log.Bucket, subject, q, tables).ask(ctx, func(text []byte) bool {
+			asked := rowQuestion(nc, log.Bucket, subject, q, tables)
+			asked.patience = patience
+			end, err := asked.ask(ctx, func(text []byte) bool {
 				malformed = json.Unmarshal(text, &answer)
 				return true
 			})
@@ -71,6 +77,8 @@ func AskNodes(nc *nats.Conn, log kv.LogInfo, tables []string) kept.Ask {
 				return answer, nil
 			case end == answered:
 				failure = fmt.Errorf("%w: %s", kept.ErrNoAnswer, answer.Error)
+			case end == silence:
+				patience = laterPatience
 			}
 		}
 		return kept.Answer{}, failure

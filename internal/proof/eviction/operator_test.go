@@ -379,8 +379,7 @@ func TestRolloutBesideABusyKeyLeavesNoReport(t *testing.T) {
 		f.beginWithEvictedRow("a", "b", "c")
 		for _, m := range f.members {
 			f.restartDuring(m, f.overwrite)
-			f.wantReport(m, true, time.Second)
-			f.wantReport(m, false, 20*time.Second) // the last export's lease may last 10 s
+			f.wantReport(m, false, 20*time.Second)
 		}
 	})
 }

@@ -133,15 +133,24 @@ type twinSearch struct {
 func (x *Table) searchFor(entry []byte) (s twinSearch, ok bool) {
 	ix := &x.list[slices.IndexFunc(x.list, func(ix index) bool { return bytes.HasPrefix(entry, ix.prefix) })]
 	n, _ := ix.tupleLen(entry) // it was just built
-	key := x.codec.Schema.Pattern
-	s = twinSearch{table: x, tuple: entry[:n:n], first: slices.IndexFunc(key, func(t schema.Token) bool { return t.Var >= 0 })}
-	for segment := s.first; segment < len(key); segment++ {
-		f := x.loose(ix, segment)
-		s.loose = append(s.loose, f)
-		ok = ok || f != nil
-	}
+	s = x.looseSearch(ix)
+	s.tuple = entry[:n:n]
 	s.segments = s.split(entry)
-	return s, ok
+	return s, s.hasLoose()
+}
+
+// looseSearch returns the part of a search that is the same for all entries of an index.
+func (x *Table) looseSearch(ix *index) twinSearch {
+	key := x.codec.Schema.Pattern
+	s := twinSearch{table: x, first: slices.IndexFunc(key, func(t schema.Token) bool { return t.Var >= 0 })}
+	for segment := s.first; segment >= 0 && segment < len(key); segment++ {
+		s.loose = append(s.loose, x.loose(ix, segment))
+	}
+	return s
+}
+
+func (s *twinSearch) hasLoose() bool {
+	return slices.ContainsFunc(s.loose, func(f *schema.IndexField) bool { return f != nil })
 }
 
 // split returns the segments of an entry's key. A tail is one segment.
@@ -208,4 +217,44 @@ func (s *twinSearch) appendTwin(twins []Twin, key, other string, stored bool) []
 		}
 	}
 	return twins
+}
+
+// Between returns the row at other as a twin of the row at key.
+func (t *Twins) Between(key, other string) (Twin, bool) {
+	x := t.table
+	for i := range x.list {
+		search := x.looseSearch(&x.list[i])
+		if twins := search.appendTwin(nil, key, other, true); len(twins) > 0 {
+			return twins[0], true
+		}
+	}
+	return Twin{}, false
+}
+
+// Stored returns the keys of the twins that op's row has in g. A delete has those of a row at its key.
+func (t *Twins) Stored(g store.Getter, op *kv.BatchOp) (keys []string, err error) {
+	var twins []Twin
+	if op.Kind == kv.BatchDelete {
+		twins, err = t.OfKey(g, op.Key)
+	} else {
+		twins, err = t.Add(g, op)
+		clear(t.added)
+	}
+	for _, twin := range twins {
+		keys = append(keys, twin.Key)
+	}
+	return keys, err
+}
+
+// Identity returns a text that two tables share if they have the same indexes for finding duplicates and twins. It is
+// "" if the table has none. x may be nil.
+func (x *Table) Identity() string {
+	var spaces []string
+	for i := 0; x != nil && i < len(x.list); i++ {
+		if search := x.looseSearch(&x.list[i]); x.list[i].Unique || search.hasLoose() {
+			spaces = append(spaces, x.prefix+x.list[i].space)
+		}
+	}
+	slices.Sort(spaces)
+	return strings.Join(spaces, " ")
 }

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 	"unicode"
 
 	"google.golang.org/protobuf/encoding/protojson"
@@ -246,8 +247,13 @@ func rowMembers(r Row, types Resolver) (members []node, err error) {
 		members = append(members, textNode(memberRaw, r.rawText()))
 		add(memberContentType, r.ContentType)
 	}
-	if r.TTL > 0 || r.NoTTL {
-		add(memberTTL, r.TTL.String())
+	if r.TTL < 0 {
+		add(memberTTL, ttlNever)
+	} else if r.TTL > 0 || r.NoTTL {
+		add(memberTTL, (r.TTL + time.Second - 1).Truncate(time.Second).String())
+	}
+	if !r.Expires.IsZero() {
+		add(memberExpires, r.Expires.UTC().Format(time.RFC3339Nano))
 	}
 	add(memberError, r.Error)
 	if r.Revision != 0 {

@@ -14,6 +14,7 @@ import (
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/typedfold/fold/internal/kv/bulk"
 	"github.com/typedfold/fold/internal/row/schema"
 	"github.com/typedfold/fold/internal/row/secret"
 )
@@ -414,10 +415,12 @@ func (r *Reader) special(n *node, row *Row) bool {
 	case memberDelete:
 		row.Delete, err = parseBool(n.text)
 	case memberTTL:
-		if row.TTL, err = time.ParseDuration(n.text); err != nil || row.TTL < 0 || row.TTL%time.Second != 0 {
-			err = errors.New("expected whole seconds, such as 90s or 2h, or 0 for no TTL")
-		}
+		row.TTL, err = parseTTL(n.text)
 		row.NoTTL = row.TTL == 0
+	case memberExpires:
+		if row.Expires, err = time.Parse(time.RFC3339, n.text); err != nil {
+			err = errors.New("expected a time as fold get prints it; to set a lifetime, use $ttl")
+		}
 	case memberKey:
 		row.Key = n.text
 	case memberContentType:
@@ -438,6 +441,17 @@ func (r *Reader) special(n *node, row *Row) bool {
 		r.failAt(n.line, n.name, "%v", err)
 	}
 	return true
+}
+
+func parseTTL(text string) (time.Duration, error) {
+	if text == ttlNever {
+		return bulk.TTLNever, nil
+	}
+	ttl, err := time.ParseDuration(text)
+	if err != nil || ttl < 0 || ttl%time.Second != 0 {
+		return ttl, errors.New("expected whole seconds, such as 90s or 2h, or 0 for no TTL")
+	}
+	return ttl, nil
 }
 
 // report records the errors of a row. With known mistakes, it leaves out the errors that may follow from those.

@@ -39,8 +39,12 @@ const (
 	memberError       = "$error"
 	memberRevision    = "$revision"
 	memberTTL         = "$ttl"
+	memberExpires     = "$expires"
 	memberUndo        = "$undo" // of a file, not of a row
 )
+
+// ttlNever is the $ttl of a value that the bucket's max age does not remove.
+const ttlNever = "never"
 
 // Row is a message, a delete, or a value as it is stored.
 type Row struct {
@@ -57,8 +61,10 @@ type Row struct {
 	// Raw and ContentType are the stored value.
 	Raw         []byte
 	ContentType string
-	// TTL is the lifetime to write the row with, or 0.
+	// TTL is the lifetime to write the row with, or 0. It is negative for "never".
 	TTL time.Duration
+	// Expires is when the stored value ends, or zero.
+	Expires time.Time
 	// NoTTL is true for a $ttl of 0, which removes the row's TTL.
 	NoTTL bool
 	// Error and Revision are printed if they are set. A Reader does not set Error.

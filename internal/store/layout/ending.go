@@ -1,6 +1,8 @@
 package layout
 
 import (
+	"bytes"
+	"encoding/binary"
 	"fmt"
 	"strings"
 
@@ -15,6 +17,8 @@ const (
 	MetaEndsWithTTL = "ends-with-ttl"
 	// MetaBoundedTo holds a BoundedTo while the log evicts only by TTLs.
 	MetaBoundedTo = "bounded-to"
+	// MetaNextDeadline holds a NextDeadline.
+	MetaNextDeadline = "next-deadline"
 )
 
 // EndsWithTTLRecord returns the value of MetaEndsWithTTL.
@@ -47,4 +51,60 @@ func ParseBoundedTo(record string) (b BoundedTo) {
 		return BoundedTo{}
 	}
 	return b
+}
+
+// NextDeadline says that no row which ends with its TTL is due before a server time. It spares a start the scan of
+// those rows. It is void at another cursor, since a release that does not maintain it may have run.
+type NextDeadline struct {
+	Cursor uint64
+	// Rows is a hash of the tables and the scope that the record covers.
+	Rows     uint64
+	UnixNano int64
+}
+
+// Record returns the value of MetaNextDeadline.
+func (d NextDeadline) Record() []byte { return fmt.Append(nil, d.Cursor, d.Rows, d.UnixNano) }
+
+// ReadNextDeadline returns the zero value if the store has no such record.
+func ReadNextDeadline(g store.Getter) (d NextDeadline, _ error) {
+	record, err := store.Meta(g, MetaNextDeadline)
+	if _, malformed := fmt.Sscan(string(record), &d.Cursor, &d.Rows, &d.UnixNano); malformed != nil {
+		return NextDeadline{}, err
+	}
+	return d, err
+}
+
+// shortenedFlag follows the record of a TTL if the value has replaced one that would have lived longer. Releases that
+// don't know it ignore it.
+const shortenedFlag = 1
+
+// MarkShortened adds that flag to the result of store.TTLOp.
+func MarkShortened(op *store.Op) { op.Value = append(op.Value, shortenedFlag) }
+
+// Lifetime is what a store records about the end of a row.
+type Lifetime struct {
+	// Deadline is the server time at which the row's own TTL ends, or 0.
+	Deadline    int64
+	IsShortened bool
+}
+
+// ReadLifetime returns false if the key has no row.
+func ReadLifetime(g store.Getter, key string) (l Lifetime, found bool, err error) {
+	row, found, err := store.RowHeader(g, key)
+	if err != nil || !found {
+		return l, false, err
+	}
+	var v store.Value
+	if ok, err := g.Get(store.AppendKey(nil, store.SpaceTTL, key), &v); err != nil || !ok {
+		return l, true, err
+	}
+	defer v.Release()
+
+	record := bytes.NewReader(v.Bytes)
+	revision, _ := binary.ReadUvarint(record) // store.TTLOf reports a malformed record
+	if ttl, _ := binary.ReadVarint(record); ttl > 0 && revision == row.Version.Seq() {
+		flags, _ := record.ReadByte()
+		l = Lifetime{Deadline: row.UnixNano + ttl, IsShortened: flags&shortenedFlag != 0}
+	}
+	return l, true, nil
 }

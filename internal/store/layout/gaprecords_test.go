@@ -57,3 +57,32 @@ func TestFormatOfTheRecordsOfTTLs(t *testing.T) {
 		}
 	}
 }
+
+func TestFormatOfTheNextDeadline(t *testing.T) {
+	const record = "7 1234 1700000000000000000"
+	next := layout.NextDeadline{Cursor: 7, Rows: 1234, UnixNano: 1_700_000_000_000_000_000}
+	testkit.Released(t, "the record next-deadline", string(next.Record()), record)
+	for text, want := range map[string]layout.NextDeadline{record: next, "7 1234": {}, "": {}} {
+		s := storeWith(t, kv.CursorAt(7), map[string]string{"next-deadline": text})
+		if got, err := layout.ReadNextDeadline(s); got != want || err != nil {
+			t.Errorf("read %q as %+v and %v, want %+v", text, got, err, want)
+		}
+	}
+}
+
+func TestFormatOfAShortenedTTL(t *testing.T) {
+	u := kv.Update{Op: kv.OpPut, Key: "a", Version: kv.Revision(8), UnixNano: 1000, TTL: 60, Expires: 1050}
+	op := store.TTLOp(&u)
+	layout.MarkShortened(&op)
+	testkit.Released(t, "the record of a shortened TTL", string(op.Value), "\x08\x64\x01")
+
+	s := storeWith(t, kv.CursorAt(7), nil)
+	testkit.Must(t, s.Apply(t.Context(), &store.Batch{Updates: []kv.Update{u}, Ops: []store.Op{op}}, kv.CursorAt(8)))
+	want := layout.Lifetime{Deadline: 1050, IsShortened: true}
+	if got, _, err := layout.ReadLifetime(s, "a"); got != want || err != nil {
+		t.Errorf("read %+v and %v, want %+v", got, err, want)
+	}
+	if ttl, err := store.TTLOf(s, "a", 8); ttl != 50 || err != nil {
+		t.Errorf("the TTL is %d and %v, want 50", ttl, err)
+	}
+}

@@ -27,7 +27,7 @@ type (
 	OriginWriter struct {
 		*runtime.Writer[OriginKey, *ringv1.Origin]
 	}
-	// OriginRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// OriginRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	OriginRow = runtime.Row[OriginKey, *ringv1.Origin]
 	// OriginRows yields each OriginRow with an error, which you must check.
 	OriginRows = runtime.Rows[OriginKey, *ringv1.Origin]

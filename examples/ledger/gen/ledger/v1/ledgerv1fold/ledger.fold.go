@@ -33,7 +33,7 @@ type (
 	AccountTable struct {
 		*runtime.Table[AccountKey, *ledgerv1.Account]
 	}
-	// AccountRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// AccountRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	AccountRow = runtime.Row[AccountKey, *ledgerv1.Account]
 	// AccountRows yields each AccountRow with an error, which you must check.
 	AccountRows = runtime.Rows[AccountKey, *ledgerv1.Account]
@@ -66,7 +66,7 @@ type (
 	ReceiptTable struct {
 		*runtime.Table[ReceiptKey, *ledgerv1.Receipt]
 	}
-	// ReceiptRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// ReceiptRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	ReceiptRow = runtime.Row[ReceiptKey, *ledgerv1.Receipt]
 	// ReceiptRows yields each ReceiptRow with an error, which you must check.
 	ReceiptRows = runtime.Rows[ReceiptKey, *ledgerv1.Receipt]

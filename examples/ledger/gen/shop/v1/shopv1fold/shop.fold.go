@@ -33,7 +33,7 @@ type (
 	MailTable struct {
 		*runtime.Table[MailKey, *shopv1.Mail]
 	}
-	// MailRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// MailRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	MailRow = runtime.Row[MailKey, *shopv1.Mail]
 	// MailRows yields each MailRow with an error, which you must check.
 	MailRows = runtime.Rows[MailKey, *shopv1.Mail]
@@ -66,7 +66,7 @@ type (
 	RequestTable struct {
 		*runtime.Table[RequestKey, *shopv1.Request]
 	}
-	// RequestRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// RequestRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	RequestRow = runtime.Row[RequestKey, *shopv1.Request]
 	// RequestRows yields each RequestRow with an error, which you must check.
 	RequestRows = runtime.Rows[RequestKey, *shopv1.Request]

@@ -27,7 +27,7 @@ type (
 	DomainWriter struct {
 		*runtime.Writer[DomainKey, *domainsv1.Domain]
 	}
-	// DomainRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// DomainRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	DomainRow = runtime.Row[DomainKey, *domainsv1.Domain]
 	// DomainRows yields each DomainRow with an error, which you must check.
 	DomainRows = runtime.Rows[DomainKey, *domainsv1.Domain]
@@ -65,7 +65,7 @@ type (
 	CertWriter struct {
 		*runtime.Writer[CertKey, *domainsv1.Cert]
 	}
-	// CertRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// CertRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	CertRow = runtime.Row[CertKey, *domainsv1.Cert]
 	// CertRows yields each CertRow with an error, which you must check.
 	CertRows = runtime.Rows[CertKey, *domainsv1.Cert]

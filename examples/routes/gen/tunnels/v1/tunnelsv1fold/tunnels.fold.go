@@ -27,7 +27,7 @@ type (
 	RuleWriter struct {
 		*runtime.Writer[RuleKey, *tunnelsv1.Rule]
 	}
-	// RuleRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// RuleRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	RuleRow = runtime.Row[RuleKey, *tunnelsv1.Rule]
 	// RuleRows yields each RuleRow with an error, which you must check.
 	RuleRows = runtime.Rows[RuleKey, *tunnelsv1.Rule]
@@ -65,7 +65,7 @@ type (
 	TunnelWriter struct {
 		*runtime.Writer[TunnelKey, *tunnelsv1.Tunnel]
 	}
-	// TunnelRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// TunnelRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	TunnelRow = runtime.Row[TunnelKey, *tunnelsv1.Tunnel]
 	// TunnelRows yields each TunnelRow with an error, which you must check.
 	TunnelRows = runtime.Rows[TunnelKey, *tunnelsv1.Tunnel]

@@ -27,7 +27,7 @@ type (
 	RouteWriter struct {
 		*runtime.Writer[RouteKey, *old.Route]
 	}
-	// RouteRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// RouteRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	RouteRow = runtime.Row[RouteKey, *old.Route]
 	// RouteRows yields each RouteRow with an error, which you must check.
 	RouteRows = runtime.Rows[RouteKey, *old.Route]
@@ -80,7 +80,7 @@ type (
 	SampleWriter struct {
 		*runtime.Writer[SampleKey, *old.Sample]
 	}
-	// SampleRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// SampleRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	SampleRow = runtime.Row[SampleKey, *old.Sample]
 	// SampleRows yields each SampleRow with an error, which you must check.
 	SampleRows = runtime.Rows[SampleKey, *old.Sample]
@@ -121,7 +121,7 @@ type (
 	PageWriter struct {
 		*runtime.KeyedWriter[PageKey, *old.Page]
 	}
-	// PageRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// PageRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	PageRow = runtime.Row[PageKey, *old.Page]
 	// PageRows yields each PageRow with an error, which you must check.
 	PageRows = runtime.Rows[PageKey, *old.Page]
@@ -159,7 +159,7 @@ type (
 	SettingsWriter struct {
 		*runtime.Writer[SettingsKey, *old.Settings]
 	}
-	// SettingsRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// SettingsRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	SettingsRow = runtime.Row[SettingsKey, *old.Settings]
 	// SettingsRows yields each SettingsRow with an error, which you must check.
 	SettingsRows = runtime.Rows[SettingsKey, *old.Settings]

@@ -267,6 +267,67 @@ func (x *Seat) GetHolder() string {
 	return ""
 }
 
+// Client meets every rule of a write: it has a unique value, and a key with several spellings.
+type Client struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Host          string                 `protobuf:"bytes,1,opt,name=host,proto3" json:"host,omitempty"`
+	Token         string                 `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
+	Note          string                 `protobuf:"bytes,3,opt,name=note,proto3" json:"note,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Client) Reset() {
+	*x = Client{}
+	mi := &file_matched_v1_matched_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Client) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Client) ProtoMessage() {}
+
+func (x *Client) ProtoReflect() protoreflect.Message {
+	mi := &file_matched_v1_matched_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Client.ProtoReflect.Descriptor instead.
+func (*Client) Descriptor() ([]byte, []int) {
+	return file_matched_v1_matched_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *Client) GetHost() string {
+	if x != nil {
+		return x.Host
+	}
+	return ""
+}
+
+func (x *Client) GetToken() string {
+	if x != nil {
+		return x.Token
+	}
+	return ""
+}
+
+func (x *Client) GetNote() string {
+	if x != nil {
+		return x.Note
+	}
+	return ""
+}
+
 var File_matched_v1_matched_proto protoreflect.FileDescriptor
 
 const file_matched_v1_matched_proto_rawDesc = "" +
@@ -301,7 +362,14 @@ const file_matched_v1_matched_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06holder\x18\x02 \x01(\tR\x06holder:4\xca\xc8\xf2\xb7\f.\n" +
 	"\vseat.{name}\x1a\x06leases2\x15\n" +
-	"\tby_holder\x12\x06holder\x18\x01h\x01BZ\xca\xc8\xf2\xb7\f\x06\n" +
+	"\tby_holder\x12\x06holder\x18\x01h\x01\"\x8a\x01\n" +
+	"\x06Client\x12\x12\n" +
+	"\x04host\x18\x01 \x01(\tR\x04host\x12\x14\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\x12\x12\n" +
+	"\x04note\x18\x03 \x01(\tR\x04note:B\xca\xc8\xf2\xb7\f<\n" +
+	"\rclient.{host}\x1a\x05gated2\x0f\n" +
+	"\aby_host\"\x04host2\x13\n" +
+	"\bby_token\x12\x05token\x18\x01BZ\xca\xc8\xf2\xb7\f\x06\n" +
 	"\x04testZLgithub.com/typedfold/fold/internal/testkit/foldtest/gen/matched/v1;matchedv1b\x06proto3"
 
 var (
@@ -316,12 +384,13 @@ func file_matched_v1_matched_proto_rawDescGZIP() []byte {
 	return file_matched_v1_matched_proto_rawDescData
 }
 
-var file_matched_v1_matched_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_matched_v1_matched_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
 var file_matched_v1_matched_proto_goTypes = []any{
-	(*Rule)(nil),  // 0: matched.v1.Rule
-	(*Site)(nil),  // 1: matched.v1.Site
-	(*Lease)(nil), // 2: matched.v1.Lease
-	(*Seat)(nil),  // 3: matched.v1.Seat
+	(*Rule)(nil),   // 0: matched.v1.Rule
+	(*Site)(nil),   // 1: matched.v1.Site
+	(*Lease)(nil),  // 2: matched.v1.Lease
+	(*Seat)(nil),   // 3: matched.v1.Seat
+	(*Client)(nil), // 4: matched.v1.Client
 }
 var file_matched_v1_matched_proto_depIdxs = []int32{
 	0, // [0:0] is the sub-list for method output_type
@@ -343,7 +412,7 @@ func file_matched_v1_matched_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_matched_v1_matched_proto_rawDesc), len(file_matched_v1_matched_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   4,
+			NumMessages:   5,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -27,7 +27,7 @@ type (
 	FlagWriter struct {
 		*runtime.Writer[FlagKey, *flagsv1.Flag]
 	}
-	// FlagRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// FlagRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	FlagRow = runtime.Row[FlagKey, *flagsv1.Flag]
 	// FlagRows yields each FlagRow with an error, which you must check.
 	FlagRows = runtime.Rows[FlagKey, *flagsv1.Flag]

@@ -37,7 +37,7 @@ type (
 	RuleWriter struct {
 		*runtime.Writer[RuleKey, *pb.Rule]
 	}
-	// RuleRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// RuleRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	RuleRow = runtime.Row[RuleKey, *pb.Rule]
 	// RuleRows yields each RuleRow with an error, which you must check.
 	RuleRows = runtime.Rows[RuleKey, *pb.Rule]
@@ -77,7 +77,7 @@ type (
 	JobWriter struct {
 		*runtime.Writer[JobKey, *pb.Job]
 	}
-	// JobRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// JobRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	JobRow = runtime.Row[JobKey, *pb.Job]
 	// JobRows yields each JobRow with an error, which you must check.
 	JobRows = runtime.Rows[JobKey, *pb.Job]
@@ -109,7 +109,7 @@ type (
 	AccountTable struct {
 		*runtime.Table[AccountKey, *pb.Account]
 	}
-	// AccountRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// AccountRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	AccountRow = runtime.Row[AccountKey, *pb.Account]
 	// AccountRows yields each AccountRow with an error, which you must check.
 	AccountRows = runtime.Rows[AccountKey, *pb.Account]

@@ -27,7 +27,7 @@ type (
 	CredentialWriter struct {
 		*runtime.Writer[CredentialKey, *accessv1.Credential]
 	}
-	// CredentialRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// CredentialRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	CredentialRow = runtime.Row[CredentialKey, *accessv1.Credential]
 	// CredentialRows yields each CredentialRow with an error, which you must check.
 	CredentialRows = runtime.Rows[CredentialKey, *accessv1.Credential]

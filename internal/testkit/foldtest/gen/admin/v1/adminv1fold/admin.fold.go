@@ -26,7 +26,7 @@ type (
 	TenantWriter struct {
 		*runtime.Writer[TenantKey, *adminv1.Tenant]
 	}
-	// TenantRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// TenantRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	TenantRow = runtime.Row[TenantKey, *adminv1.Tenant]
 	// TenantRows yields each TenantRow with an error, which you must check.
 	TenantRows = runtime.Rows[TenantKey, *adminv1.Tenant]
@@ -63,7 +63,7 @@ type (
 	AppWriter struct {
 		*runtime.Writer[AppKey, *adminv1.App]
 	}
-	// AppRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// AppRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	AppRow = runtime.Row[AppKey, *adminv1.App]
 	// AppRows yields each AppRow with an error, which you must check.
 	AppRows = runtime.Rows[AppKey, *adminv1.App]

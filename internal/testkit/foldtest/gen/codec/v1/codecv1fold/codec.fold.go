@@ -27,7 +27,7 @@ type (
 	BinaryWriter struct {
 		*runtime.Writer[BinaryKey, *codecv1.Binary]
 	}
-	// BinaryRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// BinaryRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	BinaryRow = runtime.Row[BinaryKey, *codecv1.Binary]
 	// BinaryRows yields each BinaryRow with an error, which you must check.
 	BinaryRows = runtime.Rows[BinaryKey, *codecv1.Binary]
@@ -68,7 +68,7 @@ type (
 	JsonWriter struct {
 		*runtime.Writer[JsonKey, *codecv1.Json]
 	}
-	// JsonRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// JsonRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	JsonRow = runtime.Row[JsonKey, *codecv1.Json]
 	// JsonRows yields each JsonRow with an error, which you must check.
 	JsonRows = runtime.Rows[JsonKey, *codecv1.Json]
@@ -109,7 +109,7 @@ type (
 	JsonFilledWriter struct {
 		*runtime.Writer[JsonFilledKey, *codecv1.JsonFilled]
 	}
-	// JsonFilledRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// JsonFilledRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	JsonFilledRow = runtime.Row[JsonFilledKey, *codecv1.JsonFilled]
 	// JsonFilledRows yields each JsonFilledRow with an error, which you must check.
 	JsonFilledRows = runtime.Rows[JsonFilledKey, *codecv1.JsonFilled]
@@ -147,7 +147,7 @@ type (
 	SharedWriter struct {
 		*runtime.Writer[SharedKey, *codecv1.Shared]
 	}
-	// SharedRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// SharedRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	SharedRow = runtime.Row[SharedKey, *codecv1.Shared]
 	// SharedRows yields each SharedRow with an error, which you must check.
 	SharedRows = runtime.Rows[SharedKey, *codecv1.Shared]
@@ -188,7 +188,7 @@ type (
 	RawBytesWriter struct {
 		*runtime.Writer[RawBytesKey, *codecv1.RawBytes]
 	}
-	// RawBytesRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// RawBytesRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	RawBytesRow = runtime.Row[RawBytesKey, *codecv1.RawBytes]
 	// RawBytesRows yields each RawBytesRow with an error, which you must check.
 	RawBytesRows = runtime.Rows[RawBytesKey, *codecv1.RawBytes]
@@ -226,7 +226,7 @@ type (
 	RawTextWriter struct {
 		*runtime.KeyedWriter[RawTextKey, *codecv1.RawText]
 	}
-	// RawTextRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// RawTextRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	RawTextRow = runtime.Row[RawTextKey, *codecv1.RawText]
 	// RawTextRows yields each RawTextRow with an error, which you must check.
 	RawTextRows = runtime.Rows[RawTextKey, *codecv1.RawText]
@@ -264,7 +264,7 @@ type (
 	RawOneWriter struct {
 		*runtime.Writer[RawOneKey, *codecv1.RawOne]
 	}
-	// RawOneRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// RawOneRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	RawOneRow = runtime.Row[RawOneKey, *codecv1.RawOne]
 	// RawOneRows yields each RawOneRow with an error, which you must check.
 	RawOneRows = runtime.Rows[RawOneKey, *codecv1.RawOne]
@@ -302,7 +302,7 @@ type (
 	AnyRawWriter struct {
 		*runtime.Writer[AnyRawKey, *codecv1.AnyRaw]
 	}
-	// AnyRawRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// AnyRawRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	AnyRawRow = runtime.Row[AnyRawKey, *codecv1.AnyRaw]
 	// AnyRawRows yields each AnyRawRow with an error, which you must check.
 	AnyRawRows = runtime.Rows[AnyRawKey, *codecv1.AnyRaw]
@@ -340,7 +340,7 @@ type (
 	AnyJsonWriter struct {
 		*runtime.Writer[AnyJsonKey, *codecv1.AnyJson]
 	}
-	// AnyJsonRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// AnyJsonRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	AnyJsonRow = runtime.Row[AnyJsonKey, *codecv1.AnyJson]
 	// AnyJsonRows yields each AnyJsonRow with an error, which you must check.
 	AnyJsonRows = runtime.Rows[AnyJsonKey, *codecv1.AnyJson]
@@ -378,7 +378,7 @@ type (
 	AnyBinaryWriter struct {
 		*runtime.Writer[AnyBinaryKey, *codecv1.AnyBinary]
 	}
-	// AnyBinaryRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// AnyBinaryRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	AnyBinaryRow = runtime.Row[AnyBinaryKey, *codecv1.AnyBinary]
 	// AnyBinaryRows yields each AnyBinaryRow with an error, which you must check.
 	AnyBinaryRows = runtime.Rows[AnyBinaryKey, *codecv1.AnyBinary]
@@ -416,7 +416,7 @@ type (
 	CheckedWriter struct {
 		*runtime.Writer[CheckedKey, *codecv1.Checked]
 	}
-	// CheckedRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// CheckedRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	CheckedRow = runtime.Row[CheckedKey, *codecv1.Checked]
 	// CheckedRows yields each CheckedRow with an error, which you must check.
 	CheckedRows = runtime.Rows[CheckedKey, *codecv1.Checked]
@@ -454,7 +454,7 @@ type (
 	CheckedFilledWriter struct {
 		*runtime.Writer[CheckedFilledKey, *codecv1.CheckedFilled]
 	}
-	// CheckedFilledRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// CheckedFilledRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	CheckedFilledRow = runtime.Row[CheckedFilledKey, *codecv1.CheckedFilled]
 	// CheckedFilledRows yields each CheckedFilledRow with an error, which you must check.
 	CheckedFilledRows = runtime.Rows[CheckedFilledKey, *codecv1.CheckedFilled]
@@ -492,7 +492,7 @@ type (
 	CheckedHaltWriter struct {
 		*runtime.Writer[CheckedHaltKey, *codecv1.CheckedHalt]
 	}
-	// CheckedHaltRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// CheckedHaltRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	CheckedHaltRow = runtime.Row[CheckedHaltKey, *codecv1.CheckedHalt]
 	// CheckedHaltRows yields each CheckedHaltRow with an error, which you must check.
 	CheckedHaltRows = runtime.Rows[CheckedHaltKey, *codecv1.CheckedHalt]

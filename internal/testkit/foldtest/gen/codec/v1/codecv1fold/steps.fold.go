@@ -26,7 +26,7 @@ type (
 	StepOneWriter struct {
 		*runtime.Writer[StepOneKey, *codecv1.StepOne]
 	}
-	// StepOneRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// StepOneRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	StepOneRow = runtime.Row[StepOneKey, *codecv1.StepOne]
 	// StepOneRows yields each StepOneRow with an error, which you must check.
 	StepOneRows = runtime.Rows[StepOneKey, *codecv1.StepOne]
@@ -63,7 +63,7 @@ type (
 	StepTwoWriter struct {
 		*runtime.Writer[StepTwoKey, *codecv1.StepTwo]
 	}
-	// StepTwoRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// StepTwoRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	StepTwoRow = runtime.Row[StepTwoKey, *codecv1.StepTwo]
 	// StepTwoRows yields each StepTwoRow with an error, which you must check.
 	StepTwoRows = runtime.Rows[StepTwoKey, *codecv1.StepTwo]
@@ -100,7 +100,7 @@ type (
 	StepThreeWriter struct {
 		*runtime.Writer[StepThreeKey, *codecv1.StepThree]
 	}
-	// StepThreeRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// StepThreeRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	StepThreeRow = runtime.Row[StepThreeKey, *codecv1.StepThree]
 	// StepThreeRows yields each StepThreeRow with an error, which you must check.
 	StepThreeRows = runtime.Rows[StepThreeKey, *codecv1.StepThree]
@@ -137,7 +137,7 @@ type (
 	StepFourWriter struct {
 		*runtime.Writer[StepFourKey, *codecv1.StepFour]
 	}
-	// StepFourRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// StepFourRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	StepFourRow = runtime.Row[StepFourKey, *codecv1.StepFour]
 	// StepFourRows yields each StepFourRow with an error, which you must check.
 	StepFourRows = runtime.Rows[StepFourKey, *codecv1.StepFour]

@@ -27,7 +27,7 @@ type (
 	RouteWriter struct {
 		*runtime.Writer[RouteKey, *foldtestv1.Route]
 	}
-	// RouteRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// RouteRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	RouteRow = runtime.Row[RouteKey, *foldtestv1.Route]
 	// RouteRows yields each RouteRow with an error, which you must check.
 	RouteRows = runtime.Rows[RouteKey, *foldtestv1.Route]
@@ -65,7 +65,7 @@ type (
 	RouteMetaWriter struct {
 		*runtime.Writer[RouteMetaKey, *foldtestv1.RouteMeta]
 	}
-	// RouteMetaRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// RouteMetaRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	RouteMetaRow = runtime.Row[RouteMetaKey, *foldtestv1.RouteMeta]
 	// RouteMetaRows yields each RouteMetaRow with an error, which you must check.
 	RouteMetaRows = runtime.Rows[RouteMetaKey, *foldtestv1.RouteMeta]
@@ -103,7 +103,7 @@ type (
 	SettingsWriter struct {
 		*runtime.Writer[SettingsKey, *foldtestv1.Settings]
 	}
-	// SettingsRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// SettingsRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	SettingsRow = runtime.Row[SettingsKey, *foldtestv1.Settings]
 	// SettingsRows yields each SettingsRow with an error, which you must check.
 	SettingsRows = runtime.Rows[SettingsKey, *foldtestv1.Settings]
@@ -144,7 +144,7 @@ type (
 	SessionWriter struct {
 		*runtime.Writer[SessionKey, *foldtestv1.Session]
 	}
-	// SessionRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// SessionRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	SessionRow = runtime.Row[SessionKey, *foldtestv1.Session]
 	// SessionRows yields each SessionRow with an error, which you must check.
 	SessionRows = runtime.Rows[SessionKey, *foldtestv1.Session]
@@ -182,7 +182,7 @@ type (
 	DroppedWriter struct {
 		*runtime.Writer[DroppedKey, *foldtestv1.Dropped]
 	}
-	// DroppedRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// DroppedRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	DroppedRow = runtime.Row[DroppedKey, *foldtestv1.Dropped]
 	// DroppedRows yields each DroppedRow with an error, which you must check.
 	DroppedRows = runtime.Rows[DroppedKey, *foldtestv1.Dropped]
@@ -220,7 +220,7 @@ type (
 	HaltedWriter struct {
 		*runtime.Writer[HaltedKey, *foldtestv1.Halted]
 	}
-	// HaltedRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// HaltedRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	HaltedRow = runtime.Row[HaltedKey, *foldtestv1.Halted]
 	// HaltedRows yields each HaltedRow with an error, which you must check.
 	HaltedRows = runtime.Rows[HaltedKey, *foldtestv1.Halted]
@@ -258,7 +258,7 @@ type (
 	DocWriter struct {
 		*runtime.Writer[DocKey, *foldtestv1.Doc]
 	}
-	// DocRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// DocRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	DocRow = runtime.Row[DocKey, *foldtestv1.Doc]
 	// DocRows yields each DocRow with an error, which you must check.
 	DocRows = runtime.Rows[DocKey, *foldtestv1.Doc]
@@ -296,7 +296,7 @@ type (
 	UnsetWriter struct {
 		*runtime.Writer[UnsetKey, *foldtestv1.Unset]
 	}
-	// UnsetRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// UnsetRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	UnsetRow = runtime.Row[UnsetKey, *foldtestv1.Unset]
 	// UnsetRows yields each UnsetRow with an error, which you must check.
 	UnsetRows = runtime.Rows[UnsetKey, *foldtestv1.Unset]
@@ -334,7 +334,7 @@ type (
 	ForeignWriter struct {
 		*runtime.Writer[ForeignKey, *foldtestv1.Foreign]
 	}
-	// ForeignRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// ForeignRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	ForeignRow = runtime.Row[ForeignKey, *foldtestv1.Foreign]
 	// ForeignRows yields each ForeignRow with an error, which you must check.
 	ForeignRows = runtime.Rows[ForeignKey, *foldtestv1.Foreign]
@@ -372,7 +372,7 @@ type (
 	OverlappingWriter struct {
 		*runtime.Writer[OverlappingKey, *foldtestv1.Overlapping]
 	}
-	// OverlappingRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// OverlappingRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	OverlappingRow = runtime.Row[OverlappingKey, *foldtestv1.Overlapping]
 	// OverlappingRows yields each OverlappingRow with an error, which you must check.
 	OverlappingRows = runtime.Rows[OverlappingKey, *foldtestv1.Overlapping]

@@ -27,7 +27,7 @@ type (
 	RuleWriter struct {
 		*runtime.Writer[RuleKey, *gatewayv1.Rule]
 	}
-	// RuleRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// RuleRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	RuleRow = runtime.Row[RuleKey, *gatewayv1.Rule]
 	// RuleRows yields each RuleRow with an error, which you must check.
 	RuleRows = runtime.Rows[RuleKey, *gatewayv1.Rule]
@@ -65,7 +65,7 @@ type (
 	TunnelWriter struct {
 		*runtime.Writer[TunnelKey, *gatewayv1.Tunnel]
 	}
-	// TunnelRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// TunnelRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	TunnelRow = runtime.Row[TunnelKey, *gatewayv1.Tunnel]
 	// TunnelRows yields each TunnelRow with an error, which you must check.
 	TunnelRows = runtime.Rows[TunnelKey, *gatewayv1.Tunnel]
@@ -103,7 +103,7 @@ type (
 	ClaimWriter struct {
 		*runtime.Writer[ClaimKey, *gatewayv1.Claim]
 	}
-	// ClaimRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// ClaimRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	ClaimRow = runtime.Row[ClaimKey, *gatewayv1.Claim]
 	// ClaimRows yields each ClaimRow with an error, which you must check.
 	ClaimRows = runtime.Rows[ClaimKey, *gatewayv1.Claim]

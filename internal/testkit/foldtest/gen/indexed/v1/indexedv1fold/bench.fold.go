@@ -26,7 +26,7 @@ type (
 	RouteOneWriter struct {
 		*runtime.Writer[RouteOneKey, *indexedv1.RouteOne]
 	}
-	// RouteOneRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// RouteOneRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	RouteOneRow = runtime.Row[RouteOneKey, *indexedv1.RouteOne]
 	// RouteOneRows yields each RouteOneRow with an error, which you must check.
 	RouteOneRows = runtime.Rows[RouteOneKey, *indexedv1.RouteOne]
@@ -63,7 +63,7 @@ type (
 	RouteThreeWriter struct {
 		*runtime.Writer[RouteThreeKey, *indexedv1.RouteThree]
 	}
-	// RouteThreeRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// RouteThreeRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	RouteThreeRow = runtime.Row[RouteThreeKey, *indexedv1.RouteThree]
 	// RouteThreeRows yields each RouteThreeRow with an error, which you must check.
 	RouteThreeRows = runtime.Rows[RouteThreeKey, *indexedv1.RouteThree]

@@ -27,7 +27,7 @@ type (
 	HostWriter struct {
 		*runtime.Writer[HostKey, *indexedv1.Host]
 	}
-	// HostRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// HostRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	HostRow = runtime.Row[HostKey, *indexedv1.Host]
 	// HostRows yields each HostRow with an error, which you must check.
 	HostRows = runtime.Rows[HostKey, *indexedv1.Host]
@@ -65,7 +65,7 @@ type (
 	HostNoteWriter struct {
 		*runtime.Writer[HostNoteKey, *indexedv1.HostNote]
 	}
-	// HostNoteRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// HostNoteRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	HostNoteRow = runtime.Row[HostNoteKey, *indexedv1.HostNote]
 	// HostNoteRows yields each HostNoteRow with an error, which you must check.
 	HostNoteRows = runtime.Rows[HostNoteKey, *indexedv1.HostNote]
@@ -103,7 +103,7 @@ type (
 	TaggedWriter struct {
 		*runtime.Writer[TaggedKey, *indexedv1.Tagged]
 	}
-	// TaggedRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// TaggedRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	TaggedRow = runtime.Row[TaggedKey, *indexedv1.Tagged]
 	// TaggedRows yields each TaggedRow with an error, which you must check.
 	TaggedRows = runtime.Rows[TaggedKey, *indexedv1.Tagged]
@@ -145,7 +145,7 @@ type (
 	LeaseWriter struct {
 		*runtime.Writer[LeaseKey, *indexedv1.Lease]
 	}
-	// LeaseRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// LeaseRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	LeaseRow = runtime.Row[LeaseKey, *indexedv1.Lease]
 	// LeaseRows yields each LeaseRow with an error, which you must check.
 	LeaseRows = runtime.Rows[LeaseKey, *indexedv1.Lease]
@@ -183,7 +183,7 @@ type (
 	ModeWriter struct {
 		*runtime.Writer[ModeKey, *indexedv1.Mode]
 	}
-	// ModeRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// ModeRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	ModeRow = runtime.Row[ModeKey, *indexedv1.Mode]
 	// ModeRows yields each ModeRow with an error, which you must check.
 	ModeRows = runtime.Rows[ModeKey, *indexedv1.Mode]
@@ -221,7 +221,7 @@ type (
 	PlainWriter struct {
 		*runtime.Writer[PlainKey, *indexedv1.Plain]
 	}
-	// PlainRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// PlainRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	PlainRow = runtime.Row[PlainKey, *indexedv1.Plain]
 	// PlainRows yields each PlainRow with an error, which you must check.
 	PlainRows = runtime.Rows[PlainKey, *indexedv1.Plain]
@@ -259,7 +259,7 @@ type (
 	DocWriter struct {
 		*runtime.Writer[DocKey, *indexedv1.Doc]
 	}
-	// DocRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// DocRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	DocRow = runtime.Row[DocKey, *indexedv1.Doc]
 	// DocRows yields each DocRow with an error, which you must check.
 	DocRows = runtime.Rows[DocKey, *indexedv1.Doc]
@@ -297,7 +297,7 @@ type (
 	BlobWriter struct {
 		*runtime.KeyedWriter[BlobKey, *indexedv1.Blob]
 	}
-	// BlobRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// BlobRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	BlobRow = runtime.Row[BlobKey, *indexedv1.Blob]
 	// BlobRows yields each BlobRow with an error, which you must check.
 	BlobRows = runtime.Rows[BlobKey, *indexedv1.Blob]

@@ -27,7 +27,7 @@ type (
 	LegacyWriter struct {
 		*runtime.KeyedWriter[LegacyKey, *indexedv1.Legacy]
 	}
-	// LegacyRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// LegacyRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	LegacyRow = runtime.Row[LegacyKey, *indexedv1.Legacy]
 	// LegacyRows yields each LegacyRow with an error, which you must check.
 	LegacyRows = runtime.Rows[LegacyKey, *indexedv1.Legacy]

@@ -27,7 +27,7 @@ type (
 	TextsWriter struct {
 		*runtime.Writer[TextsKey, *judgev1.Texts]
 	}
-	// TextsRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// TextsRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	TextsRow = runtime.Row[TextsKey, *judgev1.Texts]
 	// TextsRows yields each TextsRow with an error, which you must check.
 	TextsRows = runtime.Rows[TextsKey, *judgev1.Texts]
@@ -65,7 +65,7 @@ type (
 	FilledTextsWriter struct {
 		*runtime.Writer[FilledTextsKey, *judgev1.FilledTexts]
 	}
-	// FilledTextsRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// FilledTextsRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	FilledTextsRow = runtime.Row[FilledTextsKey, *judgev1.FilledTexts]
 	// FilledTextsRows yields each FilledTextsRow with an error, which you must check.
 	FilledTextsRows = runtime.Rows[FilledTextsKey, *judgev1.FilledTexts]
@@ -103,7 +103,7 @@ type (
 	FilledHexWriter struct {
 		*runtime.Writer[FilledHexKey, *judgev1.FilledHex]
 	}
-	// FilledHexRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// FilledHexRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	FilledHexRow = runtime.Row[FilledHexKey, *judgev1.FilledHex]
 	// FilledHexRows yields each FilledHexRow with an error, which you must check.
 	FilledHexRows = runtime.Rows[FilledHexKey, *judgev1.FilledHex]
@@ -150,7 +150,7 @@ type (
 	NumbersWriter struct {
 		*runtime.Writer[NumbersKey, *judgev1.Numbers]
 	}
-	// NumbersRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// NumbersRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	NumbersRow = runtime.Row[NumbersKey, *judgev1.Numbers]
 	// NumbersRows yields each NumbersRow with an error, which you must check.
 	NumbersRows = runtime.Rows[NumbersKey, *judgev1.Numbers]

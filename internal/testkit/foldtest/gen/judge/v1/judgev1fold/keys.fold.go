@@ -31,7 +31,7 @@ type (
 	TimesWriter struct {
 		*runtime.Writer[TimesKey, *judgev1.Times]
 	}
-	// TimesRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// TimesRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	TimesRow = runtime.Row[TimesKey, *judgev1.Times]
 	// TimesRows yields each TimesRow with an error, which you must check.
 	TimesRows = runtime.Rows[TimesKey, *judgev1.Times]
@@ -69,7 +69,7 @@ type (
 	UuidsWriter struct {
 		*runtime.Writer[UuidsKey, *judgev1.Uuids]
 	}
-	// UuidsRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// UuidsRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	UuidsRow = runtime.Row[UuidsKey, *judgev1.Uuids]
 	// UuidsRows yields each UuidsRow with an error, which you must check.
 	UuidsRows = runtime.Rows[UuidsKey, *judgev1.Uuids]
@@ -114,7 +114,7 @@ type (
 	PlainWriter struct {
 		*runtime.Writer[PlainKey, *judgev1.Plain]
 	}
-	// PlainRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// PlainRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	PlainRow = runtime.Row[PlainKey, *judgev1.Plain]
 	// PlainRows yields each PlainRow with an error, which you must check.
 	PlainRows = runtime.Rows[PlainKey, *judgev1.Plain]
@@ -158,7 +158,7 @@ type (
 	FilledKeysWriter struct {
 		*runtime.Writer[FilledKeysKey, *judgev1.FilledKeys]
 	}
-	// FilledKeysRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// FilledKeysRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	FilledKeysRow = runtime.Row[FilledKeysKey, *judgev1.FilledKeys]
 	// FilledKeysRows yields each FilledKeysRow with an error, which you must check.
 	FilledKeysRows = runtime.Rows[FilledKeysKey, *judgev1.FilledKeys]
@@ -200,7 +200,7 @@ type (
 	LeasesWriter struct {
 		*runtime.KeyedWriter[LeasesKey, *judgev1.Leases]
 	}
-	// LeasesRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// LeasesRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	LeasesRow = runtime.Row[LeasesKey, *judgev1.Leases]
 	// LeasesRows yields each LeasesRow with an error, which you must check.
 	LeasesRows = runtime.Rows[LeasesKey, *judgev1.Leases]
@@ -238,7 +238,7 @@ type (
 	FilledLeasesWriter struct {
 		*runtime.KeyedWriter[FilledLeasesKey, *judgev1.FilledLeases]
 	}
-	// FilledLeasesRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// FilledLeasesRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	FilledLeasesRow = runtime.Row[FilledLeasesKey, *judgev1.FilledLeases]
 	// FilledLeasesRows yields each FilledLeasesRow with an error, which you must check.
 	FilledLeasesRows = runtime.Rows[FilledLeasesKey, *judgev1.FilledLeases]
@@ -276,7 +276,7 @@ type (
 	KeyOnlyWriter struct {
 		*runtime.KeyedWriter[KeyOnlyKey, *judgev1.KeyOnly]
 	}
-	// KeyOnlyRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// KeyOnlyRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	KeyOnlyRow = runtime.Row[KeyOnlyKey, *judgev1.KeyOnly]
 	// KeyOnlyRows yields each KeyOnlyRow with an error, which you must check.
 	KeyOnlyRows = runtime.Rows[KeyOnlyKey, *judgev1.KeyOnly]

@@ -30,7 +30,7 @@ type (
 	LazyWriter struct {
 		*runtime.Writer[LazyKey, *judgev1.Lazy]
 	}
-	// LazyRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// LazyRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	LazyRow = runtime.Row[LazyKey, *judgev1.Lazy]
 	// LazyRows yields each LazyRow with an error, which you must check.
 	LazyRows = runtime.Rows[LazyKey, *judgev1.Lazy]

@@ -32,7 +32,7 @@ type (
 	LegacyWriter struct {
 		*runtime.Writer[LegacyKey, *judgev1.Legacy]
 	}
-	// LegacyRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// LegacyRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	LegacyRow = runtime.Row[LegacyKey, *judgev1.Legacy]
 	// LegacyRows yields each LegacyRow with an error, which you must check.
 	LegacyRows = runtime.Rows[LegacyKey, *judgev1.Legacy]
@@ -73,7 +73,7 @@ type (
 	LegacyFilledWriter struct {
 		*runtime.Writer[LegacyFilledKey, *judgev1.LegacyFilled]
 	}
-	// LegacyFilledRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// LegacyFilledRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	LegacyFilledRow = runtime.Row[LegacyFilledKey, *judgev1.LegacyFilled]
 	// LegacyFilledRows yields each LegacyFilledRow with an error, which you must check.
 	LegacyFilledRows = runtime.Rows[LegacyFilledKey, *judgev1.LegacyFilled]

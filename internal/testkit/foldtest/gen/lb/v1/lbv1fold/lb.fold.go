@@ -26,7 +26,7 @@ type (
 	RouteWriter struct {
 		*runtime.Writer[RouteKey, *lbv1.Route]
 	}
-	// RouteRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// RouteRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	RouteRow = runtime.Row[RouteKey, *lbv1.Route]
 	// RouteRows yields each RouteRow with an error, which you must check.
 	RouteRows = runtime.Rows[RouteKey, *lbv1.Route]
@@ -63,7 +63,7 @@ type (
 	BackendWriter struct {
 		*runtime.Writer[BackendKey, *lbv1.Backend]
 	}
-	// BackendRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// BackendRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	BackendRow = runtime.Row[BackendKey, *lbv1.Backend]
 	// BackendRows yields each BackendRow with an error, which you must check.
 	BackendRows = runtime.Rows[BackendKey, *lbv1.Backend]

@@ -27,7 +27,7 @@ type (
 	ItemWriter struct {
 		*runtime.Writer[ItemKey, *lifev1.Item]
 	}
-	// ItemRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// ItemRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	ItemRow = runtime.Row[ItemKey, *lifev1.Item]
 	// ItemRows yields each ItemRow with an error, which you must check.
 	ItemRows = runtime.Rows[ItemKey, *lifev1.Item]
@@ -65,7 +65,7 @@ type (
 	TunnelWriter struct {
 		*runtime.Writer[TunnelKey, *lifev1.Tunnel]
 	}
-	// TunnelRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// TunnelRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	TunnelRow = runtime.Row[TunnelKey, *lifev1.Tunnel]
 	// TunnelRows yields each TunnelRow with an error, which you must check.
 	TunnelRows = runtime.Rows[TunnelKey, *lifev1.Tunnel]
@@ -103,7 +103,7 @@ type (
 	OrderWriter struct {
 		*runtime.Writer[OrderKey, *lifev1.Order]
 	}
-	// OrderRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// OrderRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	OrderRow = runtime.Row[OrderKey, *lifev1.Order]
 	// OrderRows yields each OrderRow with an error, which you must check.
 	OrderRows = runtime.Rows[OrderKey, *lifev1.Order]

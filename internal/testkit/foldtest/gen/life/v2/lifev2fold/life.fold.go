@@ -27,7 +27,7 @@ type (
 	NoteWriter struct {
 		*runtime.Writer[NoteKey, *lifev2.Note]
 	}
-	// NoteRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// NoteRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	NoteRow = runtime.Row[NoteKey, *lifev2.Note]
 	// NoteRows yields each NoteRow with an error, which you must check.
 	NoteRows = runtime.Rows[NoteKey, *lifev2.Note]

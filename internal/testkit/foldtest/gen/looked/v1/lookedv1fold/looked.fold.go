@@ -30,7 +30,7 @@ type (
 	ServiceWriter struct {
 		*runtime.Writer[ServiceKey, *lookedv1.Service]
 	}
-	// ServiceRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// ServiceRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	ServiceRow = runtime.Row[ServiceKey, *lookedv1.Service]
 	// ServiceRows yields each ServiceRow with an error, which you must check.
 	ServiceRows = runtime.Rows[ServiceKey, *lookedv1.Service]
@@ -71,7 +71,7 @@ type (
 	RemarkWriter struct {
 		*runtime.Writer[RemarkKey, *lookedv1.Remark]
 	}
-	// RemarkRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// RemarkRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	RemarkRow = runtime.Row[RemarkKey, *lookedv1.Remark]
 	// RemarkRows yields each RemarkRow with an error, which you must check.
 	RemarkRows = runtime.Rows[RemarkKey, *lookedv1.Remark]

@@ -27,7 +27,7 @@ type (
 	SiteWriter struct {
 		*runtime.Writer[SiteKey, *manualv1.Site]
 	}
-	// SiteRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// SiteRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	SiteRow = runtime.Row[SiteKey, *manualv1.Site]
 	// SiteRows yields each SiteRow with an error, which you must check.
 	SiteRows = runtime.Rows[SiteKey, *manualv1.Site]
@@ -67,7 +67,7 @@ type (
 	ListenerWriter struct {
 		*runtime.Writer[ListenerKey, *manualv1.Listener]
 	}
-	// ListenerRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// ListenerRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	ListenerRow = runtime.Row[ListenerKey, *manualv1.Listener]
 	// ListenerRows yields each ListenerRow with an error, which you must check.
 	ListenerRows = runtime.Rows[ListenerKey, *manualv1.Listener]
@@ -104,7 +104,7 @@ type (
 	FileWriter struct {
 		*runtime.Writer[FileKey, *manualv1.File]
 	}
-	// FileRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// FileRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	FileRow = runtime.Row[FileKey, *manualv1.File]
 	// FileRows yields each FileRow with an error, which you must check.
 	FileRows = runtime.Rows[FileKey, *manualv1.File]
@@ -141,7 +141,7 @@ type (
 	QuotaWriter struct {
 		*runtime.KeyedWriter[QuotaKey, *manualv1.Quota]
 	}
-	// QuotaRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// QuotaRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	QuotaRow = runtime.Row[QuotaKey, *manualv1.Quota]
 	// QuotaRows yields each QuotaRow with an error, which you must check.
 	QuotaRows = runtime.Rows[QuotaKey, *manualv1.Quota]
@@ -178,7 +178,7 @@ type (
 	BanWriter struct {
 		*runtime.Writer[BanKey, *manualv1.Ban]
 	}
-	// BanRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// BanRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	BanRow = runtime.Row[BanKey, *manualv1.Ban]
 	// BanRows yields each BanRow with an error, which you must check.
 	BanRows = runtime.Rows[BanKey, *manualv1.Ban]

@@ -27,7 +27,7 @@ type (
 	RuleWriter struct {
 		*runtime.Writer[RuleKey, *matchedv1.Rule]
 	}
-	// RuleRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// RuleRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	RuleRow = runtime.Row[RuleKey, *matchedv1.Rule]
 	// RuleRows yields each RuleRow with an error, which you must check.
 	RuleRows = runtime.Rows[RuleKey, *matchedv1.Rule]
@@ -65,7 +65,7 @@ type (
 	SiteWriter struct {
 		*runtime.Writer[SiteKey, *matchedv1.Site]
 	}
-	// SiteRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// SiteRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	SiteRow = runtime.Row[SiteKey, *matchedv1.Site]
 	// SiteRows yields each SiteRow with an error, which you must check.
 	SiteRows = runtime.Rows[SiteKey, *matchedv1.Site]
@@ -103,7 +103,7 @@ type (
 	LeaseWriter struct {
 		*runtime.Writer[LeaseKey, *matchedv1.Lease]
 	}
-	// LeaseRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// LeaseRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	LeaseRow = runtime.Row[LeaseKey, *matchedv1.Lease]
 	// LeaseRows yields each LeaseRow with an error, which you must check.
 	LeaseRows = runtime.Rows[LeaseKey, *matchedv1.Lease]
@@ -141,7 +141,7 @@ type (
 	SeatWriter struct {
 		*runtime.Writer[SeatKey, *matchedv1.Seat]
 	}
-	// SeatRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// SeatRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	SeatRow = runtime.Row[SeatKey, *matchedv1.Seat]
 	// SeatRows yields each SeatRow with an error, which you must check.
 	SeatRows = runtime.Rows[SeatKey, *matchedv1.Seat]
@@ -165,6 +165,44 @@ type (
 	// UnimplementedSeatHooks implements SeatHooks with methods that do nothing. Avoid embedding it:
 	// it hides a missing or misspelt method from the compiler. Without LoadSeat, a restart skips the stored rows.
 	UnimplementedSeatHooks struct{}
+	// ClientKey is the key "client.{host}" in bucket "gated".
+	ClientKey struct{ Host string }
+	// ClientTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "gated" to fold.Open, and use Tables.Client of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
+	// Client meets every rule of a write: it has a unique value, and a key with several spellings.
+	ClientTable struct {
+		*runtime.Table[ClientKey, *matchedv1.Client]
+	}
+	// ClientWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Client has its methods, and a write returns once reads on this node see it.
+	ClientWriter struct {
+		*runtime.Writer[ClientKey, *matchedv1.Client]
+	}
+	// ClientRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
+	ClientRow = runtime.Row[ClientKey, *matchedv1.Client]
+	// ClientRows yields each ClientRow with an error, which you must check.
+	ClientRows = runtime.Rows[ClientKey, *matchedv1.Client]
+	// ClientEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with ClientDesc. There, a nil New means the row is gone.
+	ClientEvent = runtime.Event[ClientKey, *matchedv1.Client]
+	// ClientRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
+	ClientRev = runtime.Rev[ClientKey]
+	// ClientPrefix selects rows by the first parts of their keys; see ClientAll.
+	ClientPrefix = runtime.Prefix[ClientKey]
+	// ClientOption configures the table for a program that uses package runtime directly.
+	ClientOption = runtime.TableOption
+	// ClientHooks is for WithClientHooks; see also fold.Follow. Implement both methods, or use ClientHookFuncs.
+	ClientHooks interface {
+		LoadClient(context.Context, ClientRows) error     // the rows on disk, before the first apply; it can't reject one
+		ApplyClient(context.Context, []ClientEvent) error // the changes, in revision order, before they are committed
+	}
+	// ClientHookFuncs implements ClientHooks with two functions. Either may be nil.
+	ClientHookFuncs runtime.Hooks[ClientKey, *matchedv1.Client]
+	// UnimplementedClientHooks implements ClientHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadClient, a restart skips the stored rows.
+	UnimplementedClientHooks struct{}
 )
 
 // RuleDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
@@ -182,6 +220,9 @@ var LeaseDesc = runtime.FillDescOf(ParseLeaseKey, LeaseKeyOf, func(m *matchedv1.
 
 // SeatDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var SeatDesc = runtime.DescOf(ParseSeatKey, SeatKeyOf)
+
+// ClientDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
+var ClientDesc = runtime.DescOf(ParseClientKey, ClientKeyOf)
 
 // AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k RuleKey) AppendKey(dst []byte) ([]byte, error) {
@@ -944,5 +985,199 @@ func (h SeatHookFuncs) LoadSeat(ctx context.Context, rows SeatRows) error {
 
 // ApplySeat calls h.Apply, unless that is nil.
 func (h SeatHookFuncs) ApplySeat(ctx context.Context, events []SeatEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
+func (k ClientKey) AppendKey(dst []byte) ([]byte, error) {
+	return runtime.WriteKey(dst, "client").ESC(k.Host).End()
+}
+
+// String returns the NATS key.
+func (k ClientKey) String() string { return runtime.KeyString(k) }
+
+// ParseClientKey parses a NATS key of the table.
+func ParseClientKey(key string) (ClientKey, error) {
+	r := runtime.ReadKey(key, "client")
+	return runtime.ParsedKey(&r, ClientKey{Host: r.ESC("host")})
+}
+
+// ClientKeyOf returns the key of a row.
+func ClientKeyOf(m *matchedv1.Client) (ClientKey, error) {
+	return ClientKey{Host: m.GetHost()}, nil
+}
+
+// ClientAll selects every row of the table.
+func ClientAll() ClientPrefix { return runtime.PrefixOf(ClientKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t ClientTable) Get(ctx context.Context, key ClientKey) (*matchedv1.Client, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t ClientTable) GetRow(ctx context.Context, key ClientKey) (ClientRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
+// Peek panics without the option fold.Resident(ClientDesc), and on a table from At.
+func (t ClientTable) Peek(key ClientKey) (*matchedv1.Client, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as ClientAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
+func (t ClientTable) List(ctx context.Context, prefix ClientPrefix, opts ...runtime.ReadOption) iter.Seq2[ClientRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t ClientTable) PeekAll(prefix ClientPrefix) iter.Seq2[ClientKey, *matchedv1.Client] {
+	return t.Table.PeekAll(prefix)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t ClientTable) Range(ctx context.Context, from runtime.Bound[ClientKey], to runtime.Bound[ClientKey], opts ...runtime.ReadOption) iter.Seq2[ClientRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t ClientTable) Count(ctx context.Context, prefix ClientPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t ClientTable) Watch(ctx context.Context, prefixes []ClientPrefix, opts ...runtime.WatchOption) iter.Seq2[ClientEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t ClientTable) Reconcile(ctx context.Context, f func(ctx context.Context, key ClientKey, row *matchedv1.Client) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t ClientTable) At(s *runtime.Snapshot) ClientTable { return ClientTable{t.Table.At(s)} }
+
+// MatchByHost yields the rows that match by host, the most specific first.
+func (t ClientTable) MatchByHost(ctx context.Context, host string, opts ...runtime.ReadOption) iter.Seq2[ClientRow, error] {
+	return runtime.MatchIndex[ClientKey, *matchedv1.Client](ctx, t.Table, "by_host", runtime.IndexKey{}, runtime.MatchKey{Host: host}, opts...)
+}
+
+// PeekByHost returns the first row of MatchByHost from memory, as Peek does.
+func (t ClientTable) PeekByHost(host string) (*matchedv1.Client, bool) {
+	m, ok := runtime.PeekIndex(t.Table, "by_host", runtime.IndexKey{}, runtime.MatchKey{Host: host}).(*matchedv1.Client)
+	return m, ok
+}
+
+// PeekAllByHost yields the rows of MatchByHost from memory, as Peek does.
+func (t ClientTable) PeekAllByHost(host string) iter.Seq2[ClientKey, *matchedv1.Client] {
+	return func(yield func(ClientKey, *matchedv1.Client) bool) {
+		runtime.PeekAllIndex(t.Table, "by_host", runtime.IndexKey{}, runtime.MatchKey{Host: host}, func(k, m any) bool { return yield(*k.(*ClientKey), m.(*matchedv1.Client)) })
+	}
+}
+
+// GetByToken returns the row with this token, or a *fold.NotUniqueError if there are several.
+func (t ClientTable) GetByToken(ctx context.Context, token string) (ClientRow, bool, error) {
+	return runtime.GetIndex[ClientKey, *matchedv1.Client](ctx, t.Table, "by_token", runtime.NewIndexKey(runtime.AppendESC(nil, token), nil))
+}
+
+// PeekByToken returns the row of GetByToken from memory, as Peek does. It returns false if there are several.
+func (t ClientTable) PeekByToken(token string) (*matchedv1.Client, bool) {
+	m, ok := runtime.PeekUnique(t.Table, "by_token", runtime.NewIndexKey(runtime.AppendESC(make([]byte, 0, 256), token), nil)).(*matchedv1.Client)
+	return m, ok
+}
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w ClientWriter) Put(ctx context.Context, row *matchedv1.Client) (ClientRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w ClientWriter) Create(ctx context.Context, row *matchedv1.Client) (ClientRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w ClientWriter) Update(ctx context.Context, row *matchedv1.Client, rev ClientRev) (ClientRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
+func (w ClientWriter) Mutate(ctx context.Context, key ClientKey, f func(row *matchedv1.Client, exists bool) (*matchedv1.Client, error)) (ClientRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
+func (w ClientWriter) Delete(ctx context.Context, key ClientKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w ClientWriter) PutIn(batch *runtime.Batch, row *matchedv1.Client) { w.Writer.PutIn(batch, row) }
+
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w ClientWriter) CreateIn(batch *runtime.Batch, row *matchedv1.Client) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w ClientWriter) UpdateIn(batch *runtime.Batch, row *matchedv1.Client, rev ClientRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w ClientWriter) DeleteIn(batch *runtime.Batch, key ClientKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w ClientWriter) Plan(ctx context.Context, rows []*matchedv1.Client, prune ...ClientPrefix) (*runtime.Plan[ClientKey, *matchedv1.Client], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterClient adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterClient(b *runtime.Builder, opts ...ClientOption) (ClientTable, error) {
+	t, err := runtime.Register(b, ClientDesc, opts...)
+	return ClientTable{t}, err
+}
+
+// NewClientWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewClientWriter(b runtime.Bucket, opts ...runtime.WriterOption) ClientWriter {
+	return ClientWriter{runtime.NewWriter(b, ClientDesc, opts...)}
+}
+
+// ParseClient parses one entry of the bucket. It needs no running node.
+func ParseClient(r runtime.RawEntry) (ClientEvent, *runtime.Rejection) { return ClientDesc.Parse(r) }
+
+// WithClientHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
+func WithClientHooks(h ClientHooks) ClientOption {
+	return runtime.HooksOf[ClientHookFuncs](h, ClientHooks.LoadClient, ClientHooks.ApplyClient)
+}
+
+// LoadClient does nothing.
+func (UnimplementedClientHooks) LoadClient(context.Context, ClientRows) error { return nil }
+
+// ApplyClient does nothing.
+func (UnimplementedClientHooks) ApplyClient(context.Context, []ClientEvent) error { return nil }
+
+// LoadClient calls h.Load, unless that is nil.
+func (h ClientHookFuncs) LoadClient(ctx context.Context, rows ClientRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyClient calls h.Apply, unless that is nil.
+func (h ClientHookFuncs) ApplyClient(ctx context.Context, events []ClientEvent) error {
 	return runtime.CallHook(ctx, h.Apply, events)
 }

@@ -27,7 +27,7 @@ type (
 	SiteWriter struct {
 		*runtime.Writer[SiteKey, *naturalv1.Site]
 	}
-	// SiteRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// SiteRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	SiteRow = runtime.Row[SiteKey, *naturalv1.Site]
 	// SiteRows yields each SiteRow with an error, which you must check.
 	SiteRows = runtime.Rows[SiteKey, *naturalv1.Site]
@@ -68,7 +68,7 @@ type (
 	PortWriter struct {
 		*runtime.Writer[PortKey, *naturalv1.Port]
 	}
-	// PortRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// PortRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	PortRow = runtime.Row[PortKey, *naturalv1.Port]
 	// PortRows yields each PortRow with an error, which you must check.
 	PortRows = runtime.Rows[PortKey, *naturalv1.Port]

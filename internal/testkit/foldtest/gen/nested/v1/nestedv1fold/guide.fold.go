@@ -26,7 +26,7 @@ type (
 	ClientWriter struct {
 		*runtime.Writer[ClientKey, *nestedv1.Client]
 	}
-	// ClientRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// ClientRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	ClientRow = runtime.Row[ClientKey, *nestedv1.Client]
 	// ClientRows yields each ClientRow with an error, which you must check.
 	ClientRows = runtime.Rows[ClientKey, *nestedv1.Client]
@@ -63,7 +63,7 @@ type (
 	RuleWriter struct {
 		*runtime.Writer[RuleKey, *nestedv1.Rule]
 	}
-	// RuleRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// RuleRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	RuleRow = runtime.Row[RuleKey, *nestedv1.Rule]
 	// RuleRows yields each RuleRow with an error, which you must check.
 	RuleRows = runtime.Rows[RuleKey, *nestedv1.Rule]

@@ -26,7 +26,7 @@ type (
 	GatewayWriter struct {
 		*runtime.Writer[GatewayKey, *nestedv1.Gateway]
 	}
-	// GatewayRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// GatewayRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	GatewayRow = runtime.Row[GatewayKey, *nestedv1.Gateway]
 	// GatewayRows yields each GatewayRow with an error, which you must check.
 	GatewayRows = runtime.Rows[GatewayKey, *nestedv1.Gateway]

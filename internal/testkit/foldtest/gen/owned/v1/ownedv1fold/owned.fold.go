@@ -26,7 +26,7 @@ type (
 	TunnelWriter struct {
 		*runtime.Writer[TunnelKey, *ownedv1.Tunnel]
 	}
-	// TunnelRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// TunnelRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	TunnelRow = runtime.Row[TunnelKey, *ownedv1.Tunnel]
 	// TunnelRows yields each TunnelRow with an error, which you must check.
 	TunnelRows = runtime.Rows[TunnelKey, *ownedv1.Tunnel]
@@ -63,7 +63,7 @@ type (
 	NoteWriter struct {
 		*runtime.Writer[NoteKey, *ownedv1.Note]
 	}
-	// NoteRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// NoteRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	NoteRow = runtime.Row[NoteKey, *ownedv1.Note]
 	// NoteRows yields each NoteRow with an error, which you must check.
 	NoteRows = runtime.Rows[NoteKey, *ownedv1.Note]
@@ -100,7 +100,7 @@ type (
 	PolicyWriter struct {
 		*runtime.Writer[PolicyKey, *ownedv1.Policy]
 	}
-	// PolicyRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// PolicyRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	PolicyRow = runtime.Row[PolicyKey, *ownedv1.Policy]
 	// PolicyRows yields each PolicyRow with an error, which you must check.
 	PolicyRows = runtime.Rows[PolicyKey, *ownedv1.Policy]

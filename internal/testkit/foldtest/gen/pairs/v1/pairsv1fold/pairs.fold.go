@@ -27,7 +27,7 @@ type (
 	LeftWriter struct {
 		*runtime.Writer[LeftKey, *pairsv1.Left]
 	}
-	// LeftRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// LeftRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	LeftRow = runtime.Row[LeftKey, *pairsv1.Left]
 	// LeftRows yields each LeftRow with an error, which you must check.
 	LeftRows = runtime.Rows[LeftKey, *pairsv1.Left]
@@ -65,7 +65,7 @@ type (
 	RightWriter struct {
 		*runtime.Writer[RightKey, *pairsv1.Right]
 	}
-	// RightRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// RightRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	RightRow = runtime.Row[RightKey, *pairsv1.Right]
 	// RightRows yields each RightRow with an error, which you must check.
 	RightRows = runtime.Rows[RightKey, *pairsv1.Right]

@@ -27,7 +27,7 @@ type (
 	RouteWriter struct {
 		*runtime.Writer[RouteKey, *recipesv1.Route]
 	}
-	// RouteRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// RouteRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	RouteRow = runtime.Row[RouteKey, *recipesv1.Route]
 	// RouteRows yields each RouteRow with an error, which you must check.
 	RouteRows = runtime.Rows[RouteKey, *recipesv1.Route]
@@ -65,7 +65,7 @@ type (
 	RouteV2Writer struct {
 		*runtime.Writer[RouteV2Key, *recipesv1.RouteV2]
 	}
-	// RouteV2Row is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// RouteV2Row is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	RouteV2Row = runtime.Row[RouteV2Key, *recipesv1.RouteV2]
 	// RouteV2Rows yields each RouteV2Row with an error, which you must check.
 	RouteV2Rows = runtime.Rows[RouteV2Key, *recipesv1.RouteV2]
@@ -103,7 +103,7 @@ type (
 	NoteWriter struct {
 		*runtime.Writer[NoteKey, *recipesv1.Note]
 	}
-	// NoteRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// NoteRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	NoteRow = runtime.Row[NoteKey, *recipesv1.Note]
 	// NoteRows yields each NoteRow with an error, which you must check.
 	NoteRows = runtime.Rows[NoteKey, *recipesv1.Note]

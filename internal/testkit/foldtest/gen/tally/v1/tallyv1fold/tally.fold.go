@@ -58,7 +58,7 @@ type (
 	CounterTable struct {
 		*runtime.Table[CounterKey, *tallyv1.Counter]
 	}
-	// CounterRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// CounterRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	CounterRow = runtime.Row[CounterKey, *tallyv1.Counter]
 	// CounterRows yields each CounterRow with an error, which you must check.
 	CounterRows = runtime.Rows[CounterKey, *tallyv1.Counter]
@@ -93,7 +93,7 @@ type (
 	NoteTable struct {
 		*runtime.UnorderedTable[NoteKey, *tallyv1.Note]
 	}
-	// NoteRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// NoteRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	NoteRow = runtime.Row[NoteKey, *tallyv1.Note]
 	// NoteRows yields each NoteRow with an error, which you must check.
 	NoteRows = runtime.Rows[NoteKey, *tallyv1.Note]
@@ -125,7 +125,7 @@ type (
 	PageTable struct {
 		*runtime.Table[PageKey, *tallyv1.Page]
 	}
-	// PageRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// PageRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	PageRow = runtime.Row[PageKey, *tallyv1.Page]
 	// PageRows yields each PageRow with an error, which you must check.
 	PageRows = runtime.Rows[PageKey, *tallyv1.Page]
@@ -157,7 +157,7 @@ type (
 	ClaimTable struct {
 		*runtime.Table[ClaimKey, *tallyv1.Claim]
 	}
-	// ClaimRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// ClaimRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	ClaimRow = runtime.Row[ClaimKey, *tallyv1.Claim]
 	// ClaimRows yields each ClaimRow with an error, which you must check.
 	ClaimRows = runtime.Rows[ClaimKey, *tallyv1.Claim]

@@ -28,7 +28,7 @@ type (
 	ThingWriter struct {
 		*runtime.Writer[ThingKey, *Thing]
 	}
-	// ThingRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// ThingRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	ThingRow = runtime.Row[ThingKey, *Thing]
 	// ThingRows yields each ThingRow with an error, which you must check.
 	ThingRows = runtime.Rows[ThingKey, *Thing]

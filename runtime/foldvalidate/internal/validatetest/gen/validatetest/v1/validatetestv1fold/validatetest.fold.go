@@ -26,7 +26,7 @@ type (
 	AccountWriter struct {
 		*runtime.Writer[AccountKey, *validatetestv1.Account]
 	}
-	// AccountRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// AccountRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	AccountRow = runtime.Row[AccountKey, *validatetestv1.Account]
 	// AccountRows yields each AccountRow with an error, which you must check.
 	AccountRows = runtime.Rows[AccountKey, *validatetestv1.Account]
@@ -64,7 +64,7 @@ type (
 	SecretWriter struct {
 		*runtime.Writer[SecretKey, *validatetestv1.Secret]
 	}
-	// SecretRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// SecretRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	SecretRow = runtime.Row[SecretKey, *validatetestv1.Secret]
 	// SecretRows yields each SecretRow with an error, which you must check.
 	SecretRows = runtime.Rows[SecretKey, *validatetestv1.Secret]
@@ -102,7 +102,7 @@ type (
 	BrokenWriter struct {
 		*runtime.Writer[BrokenKey, *validatetestv1.Broken]
 	}
-	// BrokenRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// BrokenRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	BrokenRow = runtime.Row[BrokenKey, *validatetestv1.Broken]
 	// BrokenRows yields each BrokenRow with an error, which you must check.
 	BrokenRows = runtime.Rows[BrokenKey, *validatetestv1.Broken]

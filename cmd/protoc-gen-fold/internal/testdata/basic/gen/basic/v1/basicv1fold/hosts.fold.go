@@ -27,7 +27,7 @@ type (
 	HostWriter struct {
 		*runtime.Writer[HostKey, *basicv1.Host]
 	}
-	// HostRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// HostRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	HostRow = runtime.Row[HostKey, *basicv1.Host]
 	// HostRows yields each HostRow with an error, which you must check.
 	HostRows = runtime.Rows[HostKey, *basicv1.Host]
@@ -68,7 +68,7 @@ type (
 	Host_SlotWriter struct {
 		*runtime.Writer[Host_SlotKey, *basicv1.Host_Slot]
 	}
-	// Host_SlotRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// Host_SlotRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	Host_SlotRow = runtime.Row[Host_SlotKey, *basicv1.Host_Slot]
 	// Host_SlotRows yields each Host_SlotRow with an error, which you must check.
 	Host_SlotRows = runtime.Rows[Host_SlotKey, *basicv1.Host_Slot]
@@ -105,7 +105,7 @@ type (
 	OriginWriter struct {
 		*runtime.Writer[OriginKey, *basicv1.HttpOrigin]
 	}
-	// OriginRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// OriginRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	OriginRow = runtime.Row[OriginKey, *basicv1.HttpOrigin]
 	// OriginRows yields each OriginRow with an error, which you must check.
 	OriginRows = runtime.Rows[OriginKey, *basicv1.HttpOrigin]

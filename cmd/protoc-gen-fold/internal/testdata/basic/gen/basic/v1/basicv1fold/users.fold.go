@@ -26,7 +26,7 @@ type (
 	UserWriter struct {
 		*runtime.Writer[UserKey, *basicv1.User]
 	}
-	// UserRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// UserRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	UserRow = runtime.Row[UserKey, *basicv1.User]
 	// UserRows yields each UserRow with an error, which you must check.
 	UserRows = runtime.Rows[UserKey, *basicv1.User]

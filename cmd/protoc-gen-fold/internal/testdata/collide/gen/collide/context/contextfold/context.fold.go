@@ -29,7 +29,7 @@ type (
 	ItemWriter struct {
 		*runtime.Writer[ItemKey, *contextpb.Item]
 	}
-	// ItemRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// ItemRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	ItemRow = runtime.Row[ItemKey, *contextpb.Item]
 	// ItemRows yields each ItemRow with an error, which you must check.
 	ItemRows = runtime.Rows[ItemKey, *contextpb.Item]

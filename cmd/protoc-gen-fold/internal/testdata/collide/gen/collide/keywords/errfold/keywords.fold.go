@@ -30,7 +30,7 @@ type (
 	WordWriter struct {
 		*runtime.Writer[WordKey, *errpb.Word]
 	}
-	// WordRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// WordRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	WordRow = runtime.Row[WordKey, *errpb.Word]
 	// WordRows yields each WordRow with an error, which you must check.
 	WordRows = runtime.Rows[WordKey, *errpb.Word]
@@ -68,7 +68,7 @@ type (
 	NameWriter struct {
 		*runtime.Writer[NameKey, *errpb.Name]
 	}
-	// NameRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// NameRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	NameRow = runtime.Row[NameKey, *errpb.Name]
 	// NameRows yields each NameRow with an error, which you must check.
 	NameRows = runtime.Rows[NameKey, *errpb.Name]
@@ -111,7 +111,7 @@ type (
 	ImportWriter struct {
 		*runtime.Writer[ImportKey, *errpb.Import]
 	}
-	// ImportRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// ImportRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	ImportRow = runtime.Row[ImportKey, *errpb.Import]
 	// ImportRows yields each ImportRow with an error, which you must check.
 	ImportRows = runtime.Rows[ImportKey, *errpb.Import]
@@ -148,7 +148,7 @@ type (
 	GetWriter struct {
 		*runtime.Writer[GetKey, *errpb.Get]
 	}
-	// GetRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// GetRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	GetRow = runtime.Row[GetKey, *errpb.Get]
 	// GetRows yields each GetRow with an error, which you must check.
 	GetRows = runtime.Rows[GetKey, *errpb.Get]

@@ -26,7 +26,7 @@ type (
 	RunWriter struct {
 		*runtime.Writer[RunKey, *delimitedv1.Run]
 	}
-	// RunRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// RunRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	RunRow = runtime.Row[RunKey, *delimitedv1.Run]
 	// RunRows yields each RunRow with an error, which you must check.
 	RunRows = runtime.Rows[RunKey, *delimitedv1.Run]

@@ -33,7 +33,7 @@ type (
 	EntryWriter struct {
 		*runtime.Writer[EntryKey, *fillv1.Entry]
 	}
-	// EntryRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// EntryRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	EntryRow = runtime.Row[EntryKey, *fillv1.Entry]
 	// EntryRows yields each EntryRow with an error, which you must check.
 	EntryRows = runtime.Rows[EntryKey, *fillv1.Entry]
@@ -70,7 +70,7 @@ type (
 	OnlyWriter struct {
 		*runtime.Writer[OnlyKey, *fillv1.Only]
 	}
-	// OnlyRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// OnlyRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	OnlyRow = runtime.Row[OnlyKey, *fillv1.Only]
 	// OnlyRows yields each OnlyRow with an error, which you must check.
 	OnlyRows = runtime.Rows[OnlyKey, *fillv1.Only]

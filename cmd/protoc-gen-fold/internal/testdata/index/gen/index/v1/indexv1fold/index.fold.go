@@ -29,7 +29,7 @@ type (
 	ItemWriter struct {
 		*runtime.Writer[ItemKey, *indexv1.Item]
 	}
-	// ItemRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// ItemRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	ItemRow = runtime.Row[ItemKey, *indexv1.Item]
 	// ItemRows yields each ItemRow with an error, which you must check.
 	ItemRows = runtime.Rows[ItemKey, *indexv1.Item]
@@ -70,7 +70,7 @@ type (
 	UnorderedWriter struct {
 		*runtime.KeyedWriter[UnorderedKey, *indexv1.Unordered]
 	}
-	// UnorderedRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// UnorderedRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	UnorderedRow = runtime.Row[UnorderedKey, *indexv1.Unordered]
 	// UnorderedRows yields each UnorderedRow with an error, which you must check.
 	UnorderedRows = runtime.Rows[UnorderedKey, *indexv1.Unordered]

@@ -33,7 +33,7 @@ type (
 	PlainWriter struct {
 		*runtime.Writer[PlainKey, *keysv1.Plain]
 	}
-	// PlainRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// PlainRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	PlainRow = runtime.Row[PlainKey, *keysv1.Plain]
 	// PlainRows yields each PlainRow with an error, which you must check.
 	PlainRows = runtime.Rows[PlainKey, *keysv1.Plain]
@@ -74,7 +74,7 @@ type (
 	MomentWriter struct {
 		*runtime.Writer[MomentKey, *keysv1.Moment]
 	}
-	// MomentRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// MomentRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	MomentRow = runtime.Row[MomentKey, *keysv1.Moment]
 	// MomentRows yields each MomentRow with an error, which you must check.
 	MomentRows = runtime.Rows[MomentKey, *keysv1.Moment]
@@ -117,7 +117,7 @@ type (
 	FilledWriter struct {
 		*runtime.Writer[FilledKey, *keysv1.Filled]
 	}
-	// FilledRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// FilledRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	FilledRow = runtime.Row[FilledKey, *keysv1.Filled]
 	// FilledRows yields each FilledRow with an error, which you must check.
 	FilledRows = runtime.Rows[FilledKey, *keysv1.Filled]
@@ -160,7 +160,7 @@ type (
 	LeaseWriter struct {
 		*runtime.KeyedWriter[LeaseKey, *keysv1.Lease]
 	}
-	// LeaseRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// LeaseRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	LeaseRow = runtime.Row[LeaseKey, *keysv1.Lease]
 	// LeaseRows yields each LeaseRow with an error, which you must check.
 	LeaseRows = runtime.Rows[LeaseKey, *keysv1.Lease]
@@ -206,7 +206,7 @@ type (
 	BlobWriter struct {
 		*runtime.KeyedWriter[BlobKey, *keysv1.Blob]
 	}
-	// BlobRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// BlobRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	BlobRow = runtime.Row[BlobKey, *keysv1.Blob]
 	// BlobRows yields each BlobRow with an error, which you must check.
 	BlobRows = runtime.Rows[BlobKey, *keysv1.Blob]
@@ -247,7 +247,7 @@ type (
 	MixedWriter struct {
 		*runtime.KeyedWriter[MixedKey, *keysv1.Mixed]
 	}
-	// MixedRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// MixedRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	MixedRow = runtime.Row[MixedKey, *keysv1.Mixed]
 	// MixedRows yields each MixedRow with an error, which you must check.
 	MixedRows = runtime.Rows[MixedKey, *keysv1.Mixed]

@@ -29,7 +29,7 @@ type (
 	EditionWriter struct {
 		*runtime.Writer[EditionKey, *presencev1.Edition]
 	}
-	// EditionRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// EditionRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	EditionRow = runtime.Row[EditionKey, *presencev1.Edition]
 	// EditionRows yields each EditionRow with an error, which you must check.
 	EditionRows = runtime.Rows[EditionKey, *presencev1.Edition]

@@ -29,7 +29,7 @@ type (
 	OpaqueWriter struct {
 		*runtime.Writer[OpaqueKey, *presencev1.Opaque]
 	}
-	// OpaqueRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// OpaqueRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	OpaqueRow = runtime.Row[OpaqueKey, *presencev1.Opaque]
 	// OpaqueRows yields each OpaqueRow with an error, which you must check.
 	OpaqueRows = runtime.Rows[OpaqueKey, *presencev1.Opaque]

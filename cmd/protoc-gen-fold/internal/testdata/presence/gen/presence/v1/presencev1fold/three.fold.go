@@ -26,7 +26,7 @@ type (
 	ThreeWriter struct {
 		*runtime.Writer[ThreeKey, *presencev1.Three]
 	}
-	// ThreeRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// ThreeRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	ThreeRow = runtime.Row[ThreeKey, *presencev1.Three]
 	// ThreeRows yields each ThreeRow with an error, which you must check.
 	ThreeRows = runtime.Rows[ThreeKey, *presencev1.Three]

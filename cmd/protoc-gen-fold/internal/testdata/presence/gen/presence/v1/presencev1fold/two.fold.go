@@ -30,7 +30,7 @@ type (
 	TwoWriter struct {
 		*runtime.Writer[TwoKey, *presencev1.Two]
 	}
-	// TwoRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// TwoRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	TwoRow = runtime.Row[TwoKey, *presencev1.Two]
 	// TwoRows yields each TwoRow with an error, which you must check.
 	TwoRows = runtime.Rows[TwoKey, *presencev1.Two]

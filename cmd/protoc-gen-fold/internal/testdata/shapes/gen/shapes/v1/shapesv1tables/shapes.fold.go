@@ -26,7 +26,7 @@ type (
 	SettingsWriter struct {
 		*runtime.Writer[SettingsKey, *shapesv1.Settings]
 	}
-	// SettingsRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// SettingsRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	SettingsRow = runtime.Row[SettingsKey, *shapesv1.Settings]
 	// SettingsRows yields each SettingsRow with an error, which you must check.
 	SettingsRows = runtime.Rows[SettingsKey, *shapesv1.Settings]
@@ -63,7 +63,7 @@ type (
 	BlobWriter struct {
 		*runtime.Writer[BlobKey, *shapesv1.Blob]
 	}
-	// BlobRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// BlobRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	BlobRow = runtime.Row[BlobKey, *shapesv1.Blob]
 	// BlobRows yields each BlobRow with an error, which you must check.
 	BlobRows = runtime.Rows[BlobKey, *shapesv1.Blob]
@@ -100,7 +100,7 @@ type (
 	TreeWriter struct {
 		*runtime.Writer[TreeKey, *shapesv1.Tree]
 	}
-	// TreeRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// TreeRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	TreeRow = runtime.Row[TreeKey, *shapesv1.Tree]
 	// TreeRows yields each TreeRow with an error, which you must check.
 	TreeRows = runtime.Rows[TreeKey, *shapesv1.Tree]
@@ -137,7 +137,7 @@ type (
 	MetaWriter struct {
 		*runtime.Writer[MetaKey, *shapesv1.Meta]
 	}
-	// MetaRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// MetaRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	MetaRow = runtime.Row[MetaKey, *shapesv1.Meta]
 	// MetaRows yields each MetaRow with an error, which you must check.
 	MetaRows = runtime.Rows[MetaKey, *shapesv1.Meta]
@@ -178,7 +178,7 @@ type (
 	LeafWriter struct {
 		*runtime.Writer[LeafKey, *shapesv1.Leaf]
 	}
-	// LeafRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// LeafRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	LeafRow = runtime.Row[LeafKey, *shapesv1.Leaf]
 	// LeafRows yields each LeafRow with an error, which you must check.
 	LeafRows = runtime.Rows[LeafKey, *shapesv1.Leaf]

@@ -30,7 +30,7 @@ type (
 	DecideTable struct {
 		*runtime.Table[DecideKey, *viewsv1.Decide]
 	}
-	// DecideRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// DecideRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	DecideRow = runtime.Row[DecideKey, *viewsv1.Decide]
 	// DecideRows yields each DecideRow with an error, which you must check.
 	DecideRows = runtime.Rows[DecideKey, *viewsv1.Decide]
@@ -68,7 +68,7 @@ type (
 	OrderWriter struct {
 		*runtime.Writer[OrderKey, *viewsv1.Order]
 	}
-	// OrderRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// OrderRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	OrderRow = runtime.Row[OrderKey, *viewsv1.Order]
 	// OrderRows yields each OrderRow with an error, which you must check.
 	OrderRows = runtime.Rows[OrderKey, *viewsv1.Order]

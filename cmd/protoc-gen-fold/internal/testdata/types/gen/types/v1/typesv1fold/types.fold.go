@@ -27,7 +27,7 @@ type (
 	TextWriter struct {
 		*runtime.Writer[TextKey, *typesv1.Text]
 	}
-	// TextRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// TextRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	TextRow = runtime.Row[TextKey, *typesv1.Text]
 	// TextRows yields each TextRow with an error, which you must check.
 	TextRows = runtime.Rows[TextKey, *typesv1.Text]
@@ -69,7 +69,7 @@ type (
 	NumberWriter struct {
 		*runtime.Writer[NumberKey, *typesv1.Number]
 	}
-	// NumberRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// NumberRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	NumberRow = runtime.Row[NumberKey, *typesv1.Number]
 	// NumberRows yields each NumberRow with an error, which you must check.
 	NumberRows = runtime.Rows[NumberKey, *typesv1.Number]
@@ -111,7 +111,7 @@ type (
 	WideWriter struct {
 		*runtime.Writer[WideKey, *typesv1.Wide]
 	}
-	// WideRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// WideRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	WideRow = runtime.Row[WideKey, *typesv1.Wide]
 	// WideRows yields each WideRow with an error, which you must check.
 	WideRows = runtime.Rows[WideKey, *typesv1.Wide]
@@ -153,7 +153,7 @@ type (
 	ChoiceWriter struct {
 		*runtime.Writer[ChoiceKey, *typesv1.Choice]
 	}
-	// ChoiceRow is a row with its Key, Value, Rev and Time. Stale is set if a newer value was rejected.
+	// ChoiceRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
 	ChoiceRow = runtime.Row[ChoiceKey, *typesv1.Choice]
 	// ChoiceRows yields each ChoiceRow with an error, which you must check.
 	ChoiceRows = runtime.Rows[ChoiceKey, *typesv1.Choice]

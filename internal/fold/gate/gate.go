@@ -1,0 +1,197 @@
+// Package gate decides whether writes may be sent. Single writes, batches, plans, reverts and the commands all pass
+// Gate.Admit, which has the rules in their order. A single write is a batch of one.
+//
+// The rules go by what a node serves, which costs no request, and read the bucket only before they refuse.
+// docs/adr/writes.md has the reasons.
+package gate
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/typedfold/fold/internal/fold/claims"
+	"github.com/typedfold/fold/internal/kv/bucket"
+	"github.com/typedfold/fold/internal/kv/bulk"
+	"github.com/typedfold/fold/internal/row/index"
+	"github.com/typedfold/fold/internal/row/rowcodec"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// Op is an operation with what the rules need to know about it.
+type Op struct {
+	// BatchOp is to be sent. Admit may change its options.
+	kv.BatchOp
+	// Table may be nil for an operation with the Lifetime Given.
+	Table *rowcodec.Table
+	// Indexes is nil if the operation is not checked against other rows.
+	Indexes *index.Table
+	// Old is the key's row or last message if the caller has read it, and otherwise nil.
+	Old      *kv.Update
+	Lifetime Lifetime
+	// AllowsDuplicates skips the check of its unique values, but not that of its spelling.
+	AllowsDuplicates bool
+	// IsPlanned is true for a change of a plan or a revert, which may be sent again with another condition.
+	IsPlanned bool
+}
+
+// Gate has the rules for the writes to one bucket.
+type Gate struct {
+	Bucket kv.Bucket
+	// Rows is nil for a writer without a node.
+	Rows Rows
+}
+
+// Admit applies the rules to operations that are sent together. Each error is a *kv.BatchError, or several of them.
+// After a success, the caller must send ops and end the pass.
+func (g Gate) Admit(ctx context.Context, ops []Op) (Pass, error) {
+	a := &admission{Gate: g, ops: ops}
+	if err := a.checkNode(ctx); err != nil {
+		return Pass{}, err
+	}
+	if err := a.settleDeadlines(ctx); err != nil {
+		return Pass{}, err
+	}
+	if !a.prepareSearches() {
+		return Pass{}, nil
+	}
+
+	pass := a.claim()
+	err := a.findRivals(ctx)
+	if err == nil {
+		err = a.checkSpellings(ctx)
+	}
+	if err == nil {
+		err = a.checkUnique(ctx, pass.claim)
+	}
+	if err != nil {
+		pass.End(0, err)
+		return Pass{}, err
+	}
+	if a.sawExpired { // or a lookup on this node would find two rows
+		g.Rows.AwaitExpiries(ctx)
+	}
+	return pass, nil
+}
+
+// Check is Admit for operations that are not sent yet.
+func (g Gate) Check(ctx context.Context, ops []Op) error {
+	pass, err := g.Admit(ctx, ops)
+	pass.End(0, kv.ErrNotWritten)
+	return err
+}
+
+// Pass keeps the node's other writes from taking the unique values of admitted operations.
+type Pass struct {
+	claim *claims.Write
+	rows  Rows
+}
+
+// End records the outcome. last is the highest revision that was written, or 0. A plan may have one beside an error.
+func (p Pass) End(last uint64, err error) {
+	switch {
+	case p.claim == nil:
+	case errors.Is(err, kv.ErrOutcomeUnknown):
+		p.claim.Unknown()
+	case err == nil, last != 0:
+		p.claim.Stored(claims.Position{Log: p.rows.LogNumber(), Revision: last})
+	default:
+		p.claim.Failed()
+	}
+}
+
+// admission is the state of one call of Admit.
+type admission struct {
+	Gate
+	ops []Op
+
+	// byKey has the position of each operation. What those rows hold now does not count, so swaps work.
+	byKey map[string]int
+	// values has the unique values of all operations, and takers counts the operations with each.
+	values []uniqueValue
+	takers map[string]int
+	// queries has one element for each table. twins and holders have its results, by a key and by a tuple.
+	queries        []*Query
+	twins, holders map[string][]Rival
+	sawExpired     bool
+}
+
+func (a *admission) refuse(i int, err error) error {
+	return &kv.BatchError{Index: i, Key: a.ops[i].Key, Err: err}
+}
+
+func (a *admission) checkNode(ctx context.Context) error {
+	if a.Rows == nil {
+		return nil
+	}
+	if i, err := a.Rows.Check(ctx, a.ops); err != nil {
+		return a.refuse(i, err)
+	}
+	return nil
+}
+
+// lastMessage returns a key's last message, which is zero if it has none. It reads the origin, since a mirror may be
+// behind.
+func (a *admission) lastMessage(ctx context.Context, key string) (*kv.Update, error) {
+	origin, err := bulk.OriginOf(ctx, a.Bucket)
+	if err != nil {
+		return nil, err
+	}
+	last, err := bucket.CurrentEntry(ctx, origin, key)
+	return &last.Update, err
+}
+
+// Rows is what a node serves. A writer has its own node, and a command asks a running one.
+type Rows interface {
+	// Check applies the rules that only the node knows: that its bucket is not lost, and who owns a row. It returns the
+	// position of the operation that it refuses.
+	Check(ctx context.Context, ops []Op) (int, error)
+	// Row returns the zero value if the node has no row, or can't tell.
+	Row(key string) Served
+	// Rivals returns the rows that may contradict some operations.
+	Rivals(ctx context.Context, q *Query) ([]Rival, error)
+	// IsLost reports whether the bucket has lost a row that it lacks, or has an earlier message for.
+	IsLost(ctx context.Context, row Served) bool
+	// AwaitExpiries waits briefly until the node has removed its expired rows.
+	AwaitExpiries(ctx context.Context)
+	// Log returns the bucket's state as the node has last read it, and false if it has not.
+	Log() (kv.LogInfo, bool)
+	// Claim returns claims.Set.Begin, and LogNumber the number of the log that the bucket has now.
+	Claim([]claims.Claim) *claims.Write
+	LogNumber() uint32
+}
+
+// Served is a row of a node.
+type Served struct {
+	// Revision and UnixNano are those of the key's newest value. IsRejected is true if the node serves an earlier one.
+	Revision   uint64 `json:"revision,string"`
+	UnixNano   int64  `json:"unix_nano,string"`
+	IsRejected bool   `json:"rejected,omitempty"`
+	// HasExpired is true if the node is about to remove the row. Outlasts is true if it goes on serving the row after
+	// the bucket has removed the value.
+	HasExpired bool `json:"expired,omitempty"`
+	Outlasts   bool `json:"outlasts,omitempty"`
+
+	// MeetsConditions is true if the node's conditional writes then go by the row too.
+	MeetsConditions bool `json:"-"`
+	// TTL is kv.Update.Lifetime. Value and ContentType are set only if that is positive.
+	TTL         time.Duration `json:"-"`
+	Value       []byte        `json:"-"`
+	ContentType string        `json:"-"`
+}
+
+// Exists reports whether there is a row.
+func (s Served) Exists() bool { return s.Revision != 0 }
+
+// Refusals returns the parts of an error of Admit, which may be nil.
+func Refusals(err error) (all []*kv.BatchError) {
+	switch e := err.(type) {
+	case *kv.BatchError:
+		return []*kv.BatchError{e}
+	case interface{ Unwrap() []error }:
+		for _, part := range e.Unwrap() {
+			all = append(all, Refusals(part)...)
+		}
+	}
+	return all
+}

@@ -1,0 +1,184 @@
+package gate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/typedfold/fold/internal/fold/claims"
+	"github.com/typedfold/fold/internal/kv/bucket"
+	"github.com/typedfold/fold/internal/row/index"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// This file refuses a write that gives a row a unique value which, as far as the node knows, another row has.
+
+// ErrDuplicate means that two rows would have one key, or one value in a unique index.
+var ErrDuplicate = errors.New("duplicate")
+
+// DuplicateError names neither the value nor the other row in its text, since either may be a secret or another
+// tenant's.
+type DuplicateError struct {
+	Index string
+	// holder is not exported, so that no logger prints it.
+	holder string
+}
+
+func (e *DuplicateError) Error() string {
+	return fmt.Sprintf("%v: another row has the same value in the unique index %s", ErrDuplicate, e.Index)
+}
+
+func (*DuplicateError) Unwrap() error { return ErrDuplicate }
+
+// Hint returns advice for the programmer.
+func (*DuplicateError) Hint() string {
+	return "choose another value; to move one between rows, write both rows in one batch or plan"
+}
+
+// HolderOf returns the key of the other row, for a caller who may read it.
+func HolderOf(e *DuplicateError) string { return e.holder }
+
+// uniqueValue is one value that an operation gives its row.
+type uniqueValue struct {
+	index.Value
+	// at is the operation's position. isChecked is false if it may be a duplicate, or if the row has it already.
+	at        int
+	isChecked bool
+}
+
+func valuesOf(x *index.Table, u *kv.Update) []index.Value {
+	if u == nil || u.Op != kv.OpPut {
+		return nil
+	}
+	return x.ValuesOf(u.Key, u.Value, u.ContentType)
+}
+
+// addValues adds the unique values of operation i.
+func (a *admission) addValues(i int, q *Query) {
+	op := &a.ops[i]
+	if op.Kind == kv.BatchDelete {
+		return
+	}
+	values := op.Indexes.ValuesOf(op.Key, op.Value, op.Put.ContentType)
+	if len(values) == 0 {
+		return
+	}
+
+	if a.takers == nil {
+		a.takers = map[string]int{}
+	}
+	had := valuesOf(op.Indexes, op.Old)
+	for _, v := range values {
+		isChecked := !op.AllowsDuplicates && !slices.Contains(had, v) // an existing duplicate stays editable
+		a.values = append(a.values, uniqueValue{Value: v, at: i, isChecked: isChecked})
+		a.takers[v.Tuple]++
+		if isChecked {
+			q.Tuples = append(q.Tuples, []byte(v.Tuple))
+		}
+	}
+}
+
+func (a *admission) claimOf(v *uniqueValue) claims.Claim {
+	return claims.Claim{Value: v.Tuple, Key: a.ops[v.at].Key}
+}
+
+// claim must precede the search for rivals, since the node forgets an earlier claim once its index has the row.
+func (a *admission) claim() Pass {
+	if len(a.values) == 0 {
+		return Pass{}
+	}
+	all := make([]claims.Claim, len(a.values))
+	for i := range a.values {
+		all[i] = a.claimOf(&a.values[i])
+	}
+	return Pass{claim: a.Rows.Claim(all), rows: a.Rows}
+}
+
+func (a *admission) checkUnique(ctx context.Context, claim *claims.Write) error {
+	for i := range a.values {
+		v := &a.values[i]
+		if !v.isChecked {
+			continue
+		}
+		holder, err := a.holderOf(ctx, v, claim)
+		if err != nil {
+			return a.refuse(v.at, bucket.NotWritten(fmt.Errorf("check the unique index %s: %w", v.Index, err)))
+		}
+		if holder != "" {
+			return a.refuse(v.at, &DuplicateError{Index: v.Index, holder: holder})
+		}
+	}
+	return nil
+}
+
+// holderOf returns another row that has the value, if that is new to its own row. Otherwise it returns "".
+func (a *admission) holderOf(ctx context.Context, v *uniqueValue, claim *claims.Write) (string, error) {
+	claimed, err := claim.Rivals(ctx, a.claimOf(v), a.isRewritten)
+	if err != nil {
+		return "", err
+	}
+	rivals := slices.Clone(a.holders[v.Tuple])
+	for _, key := range claimed {
+		rivals = append(rivals, Rival{Key: key})
+	}
+	if len(rivals) == 0 && a.takers[v.Tuple] == 1 {
+		return "", nil
+	}
+
+	op := &a.ops[v.at]
+	if isHarmless, err := a.addsNoDuplicate(ctx, op, v); isHarmless || err != nil {
+		return "", err
+	}
+	if a.takers[v.Tuple] > 1 {
+		isTaker := func(other uniqueValue) bool { return other.Tuple == v.Tuple && other.at != v.at }
+		return a.ops[a.values[slices.IndexFunc(a.values, isTaker)].at].Key, nil
+	}
+	for _, rival := range rivals {
+		h, err := a.holdingOf(ctx, rival.Key, rival.Served)
+		if err != nil {
+			return "", err
+		}
+		if h.isServed || slices.Contains(valuesOf(op.Indexes, h.last), v.Value) {
+			return rival.Key, nil
+		}
+	}
+	return "", nil
+}
+
+// addsNoDuplicate reports whether the row of op has the value already, or the bucket will refuse op anyway. Its caller
+// then expects a conflict.
+func (a *admission) addsNoDuplicate(ctx context.Context, op *Op, v *uniqueValue) (bool, error) {
+	row := a.Rows.Row(op.Key)
+	own, err := a.holdingOf(ctx, op.Key, row)
+	if err != nil {
+		return false, err
+	}
+	if slices.Contains(valuesOf(op.Indexes, own.last), v.Value) {
+		return true, nil
+	}
+	if own.isServed {
+		q := &Query{Table: op.Table, Indexes: op.Indexes, Tuples: [][]byte{[]byte(v.Tuple)}}
+		rivals, err := a.Rows.Rivals(ctx, q)
+		if err != nil || slices.ContainsFunc(rivals, func(r Rival) bool { return r.Key == op.Key }) {
+			return true, err
+		}
+	}
+
+	exists, version := own.last.Op == kv.OpPut, own.last.Version
+	switch {
+	case !bucket.LeavesRow(own.last.Op):
+	case row.MeetsConditions:
+		exists, version = true, kv.Revision(row.Revision)
+	case op.Old != nil && op.Old.Op == kv.OpPut: // it may be a row that other nodes keep
+		exists, version = true, op.Old.Version
+	}
+	switch {
+	case op.IsPlanned:
+	case op.Kind == kv.BatchCreate:
+		return exists && op.Table.Schema.Owner == nil, nil // a session may create its own row again
+	case op.Kind == kv.BatchUpdate:
+		return (exists || !op.At.IsUnknown()) && op.At != version, nil
+	}
+	return false, nil
+}

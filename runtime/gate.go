@@ -1,0 +1,295 @@
+package fold
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/typedfold/fold/internal/fold/claims"
+	"github.com/typedfold/fold/internal/fold/gate"
+	"github.com/typedfold/fold/internal/fold/plan"
+	"github.com/typedfold/fold/internal/follow/condition"
+	"github.com/typedfold/fold/internal/row/index"
+	"github.com/typedfold/fold/internal/row/rowcodec"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// This file passes the writes of this package through package gate, and gives that the rows of their fold.
+
+// ErrHasDeadline matches the error of an Update that changes a row with a deadline, if the writer has neither [KeepTTL]
+// nor [WithTTL]. Nothing was written.
+var ErrHasDeadline = gate.ErrHasDeadline
+
+// gated returns an operation of the writer for the gate.
+func (w *writer) gated(op kv.BatchOp) gate.Op {
+	g := gate.Op{BatchOp: op, Indexes: w.indexes(nil), AllowsDuplicates: w.o.duplicates}
+	if c, err := w.desc.compile(); err == nil { // otherwise the operation is never sent
+		g.Table = c.Table
+	}
+	switch {
+	case w.o.keepsTTL:
+		g.Lifetime = gate.Keep
+	case op.Kind == kv.BatchUpdate && !w.o.ttlGiven && w.session() == nil:
+		g.Lifetime = gate.Unstated
+	}
+	return g
+}
+
+// indexes returns those of the writer's table in its fold, or nil. It has the form that plan.Plan.Ops needs.
+func (w *writer) indexes(*rowcodec.Table) *index.Table {
+	if v := w.views[w.desc]; v != nil && w.fold() != nil {
+		return v.t.indexes
+	}
+	return nil
+}
+
+// gateOf returns the gate for n operations. writerOf returns the writer of each.
+func gateOf(n int, writerOf func(i int) *writer) gate.Gate {
+	var g gate.Gate
+	for i := 0; i < n && g.Rows == nil; i++ {
+		w := writerOf(i)
+		g.Bucket = w.bucket
+		if w.fold() != nil {
+			g.Rows = &servedRows{w: w, f: w.fold(), writerOf: writerOf}
+		}
+	}
+	return g
+}
+
+func (w *writer) gate() gate.Gate { return gateOf(1, func(int) *writer { return w }) }
+
+// admit is Admit for one operation.
+func (w *writer) admit(ctx context.Context, op *gate.Op) (gate.Pass, error) {
+	ops := []gate.Op{*op}
+	pass, err := w.gate().Admit(ctx, ops)
+	op.Put = ops[0].Put
+	return pass, alone(refusedBy(ops, err))
+}
+
+// refusedBy turns the gate's errors about duplicates into rejections. err may be nil.
+func refusedBy(ops []gate.Op, err error) error {
+	for _, refused := range gate.Refusals(err) {
+		rejection := &Rejection{Code: Validation, Key: refused.Key, Err: refused.Err}
+		if twin, ok := refused.Err.(*gate.TwinError); ok {
+			rejection.Code, rejection.Field = KeyNotCanonical, twin.Field.Name
+		}
+		if errors.Is(refused.Err, ErrDuplicate) {
+			rejection.Table, refused.Err = ops[refused.Index].Table.Name, rejection
+		}
+	}
+	return err
+}
+
+// alone removes the positions from the gate's errors, for a caller that has made no batch.
+func alone(err error) error {
+	var causes []error
+	for _, refused := range gate.Refusals(err) {
+		causes = append(causes, refused.Err)
+	}
+	if len(causes) == 1 {
+		return causes[0]
+	}
+	return errors.Join(causes...)
+}
+
+// servedRows implements gate.Rows. w is a writer of the fold.
+type servedRows struct {
+	w        *writer
+	f        *Fold
+	writerOf func(i int) *writer
+}
+
+func (r *servedRows) Check(ctx context.Context, ops []gate.Op) (int, error) {
+	for i := range ops {
+		var err error
+		switch op, w := &ops[i], r.writerOf(i); {
+		case op.IsPlanned:
+			err = w.checkNotParted(ctx)
+		case isUnreadCreate(op):
+			err = w.checkCreate(ctx, op.Key)
+		}
+		if err == nil {
+			err = r.writerOf(i).checkOwner(ctx, ops[i].BatchOp)
+		}
+		if err != nil {
+			return i, err
+		}
+	}
+	return checkCreatesAtOrigin(ctx, ops, r.writerOf)
+}
+
+// isUnreadCreate is false for the create of Mutate, which has checked its read instead.
+func isUnreadCreate(op *gate.Op) bool { return op.Kind == kv.BatchCreate && op.Old == nil }
+
+func (r *servedRows) Row(key string) gate.Served {
+	if t := r.f.sink.table(key); t != nil {
+		if s, err := t.live(); err == nil {
+			return r.f.served(t, s, key)
+		}
+	}
+	return gate.Served{}
+}
+
+// Rivals finds none in a store that fails, since a node with a broken disk must still be able to write.
+func (r *servedRows) Rivals(ctx context.Context, q *gate.Query) ([]gate.Rival, error) {
+	rivals, _ := r.f.rivals(ctx, q)
+	return rivals, ctx.Err()
+}
+
+func (r *servedRows) IsLost(ctx context.Context, row gate.Served) bool {
+	err := r.w.checkNotLost(ctx, func(*Fold) bool { return true })
+	if err == nil && r.w.checksOrigin(ctx) {
+		err = r.f.checkOrigin(ctx, store.Record{UnixNano: row.UnixNano})
+	}
+	return err != nil
+}
+
+// expiryWait is how long a write waits for its fold to remove an expired row that has one of its unique values.
+const expiryWait = time.Second
+
+func (r *servedRows) AwaitExpiries(ctx context.Context) {
+	if runningCallOf(ctx) == nil {
+		ctx, cancel := context.WithTimeout(ctx, expiryWait)
+		defer cancel()
+		_ = r.f.follower.AwaitExpiries(ctx) // a lookup skips such a row anyway, unless it is a Peek
+	}
+}
+
+func (r *servedRows) Log() (kv.LogInfo, bool) {
+	log, at := r.f.follower.Reading()
+	return log, !at.IsZero()
+}
+
+func (r *servedRows) Claim(all []claims.Claim) *claims.Write {
+	logs := r.f.logs()
+	settled := claims.Position{Log: logs.Rows, Revision: r.f.follower.Status().Settled}
+	return r.f.claims.Begin(all, settled)
+}
+
+func (r *servedRows) LogNumber() uint32 { return r.f.logs().Bucket }
+
+// served describes the row of a key. It returns the zero value if there is none, or it can't be read.
+func (f *Fold) served(t *table, g store.Getter, key string) (s gate.Served) {
+	row, found, err := store.RowHeader(g, key)
+	if err != nil || !found {
+		return s
+	}
+	s = gate.Served{Revision: row.Version.Seq(), UnixNano: row.UnixNano, IsRejected: row.Rejected}
+	if t.mayHaveTTLs() {
+		s.TTL, _ = store.TTLOf(g, key, s.Revision) // the fold reports a store that fails
+	}
+	if s.TTL > 0 {
+		var loader rowcodec.Loader
+		defer loader.Release()
+		if loaded, err := loader.Load(g, key); err == nil && loaded.Version == row.Version {
+			s.Value, s.ContentType = bytes.Clone(loaded.Value), loaded.ContentType
+		}
+	}
+
+	policy, now := evictionOf(f), f.follower.ServerTime()
+	hasEnded := policy.EndedByTTL(s.TTL, now.Sub(time.Unix(0, s.UnixNano)))
+	deadline := t.deadline(s.UnixNano, s.TTL)
+	s.HasExpired = !t.Schema.OutlivesTTLs && deadline != 0 && now.Add(time.Second).UnixNano() >= deadline
+	s.Outlasts = t.hasKeptRows() && policy.EvictsOrDid() && (t.Schema.OutlivesTTLs || !hasEnded)
+	s.MeetsConditions = t.hasKeptRows() && policy.HasKeptRows() && !hasEnded
+	return s
+}
+
+// rivals answers a query from the fold's indexes.
+func (f *Fold) rivals(ctx context.Context, q *gate.Query) ([]gate.Rival, error) {
+	for _, t := range f.sink.tables {
+		if t.indexes != q.Indexes {
+			continue
+		}
+		s, err := t.live()
+		if err != nil {
+			return nil, err
+		}
+		rivals, err := q.InStore(ctx, s, func(key string) gate.Served { return f.served(t, s, key) })
+		t.noteDamage(err)
+		return rivals, err
+	}
+	return nil, nil
+}
+
+// hasAllRivals reports whether the fold's indexes have every row of a table that the fold has applied.
+func (f *Fold) hasAllRivals(t *table) bool {
+	hasSessions := t.Schema.Owner != nil // a fold drops the rows of an ended one before the bucket does
+	return t.indexes.Identity() != "" && !hasSessions && f.o.Scope.Contains(t.Schema.Prefix())
+}
+
+// answer is gate.IndexedTable.Answer.
+func (f *Fold) answer(ctx context.Context, t *table, asOf uint64, q *gate.Query) (a gate.Answer, err error) {
+	if asOf != 0 {
+		if err := f.awaitCurrent(ctx, asOf); err != nil {
+			return a, err
+		}
+	}
+	ctx, q.Indexes = context.WithoutCancel(ctx), t.indexes
+	a.Rivals, err = f.rivals(ctx, q)
+	a.Rejects = hasRejectedRows(ctx, &view{t: t})
+	return a, err
+}
+
+// awaitCurrent waits until the fold has settled a revision. It fails if the fold's rows may still be outdated.
+func (f *Fold) awaitCurrent(ctx context.Context, revision uint64) error {
+	defer f.follower.SkipWindows(ctx)()
+	if logs := f.logs(); logs.Loading || logs.Rows != logs.Bucket {
+		return errors.New("the node does not follow the bucket")
+	}
+	if err := f.follower.WaitSettled(ctx, revision); err != nil {
+		return fmt.Errorf("wait for revision %d: %w", revision, err)
+	}
+	if isWatchDown(f) || f.Barred(condition.TrustRows) != nil {
+		return errors.New("the node's rows may be outdated")
+	}
+	return nil
+}
+
+func hasRejectedRows(ctx context.Context, v *view) bool {
+	for range v.rejected(ctx) {
+		return true
+	}
+	return false
+}
+
+// rivalsWait is how long a plan waits for its fold to catch up, before it lists the table instead.
+const rivalsWait = 100 * time.Millisecond
+
+// rivalsForPlan implements plan.Rivals. cursor is the fold's from before the plan read its bucket. A bucket that ends
+// before it was restored.
+func (w *writer) rivalsForPlan(cursor uint64) plan.Rivals {
+	return func(ctx context.Context, log kv.LogInfo, q *gate.Query) ([]gate.Rival, bool) {
+		f, v := w.fold(), w.views[w.desc]
+		if f == nil || v == nil || !f.hasAllRivals(v.t) || runningCallOf(ctx) != nil {
+			return nil, false
+		}
+		if cursor > log.Last || f.follower.LogCreated() != log.Created.UnixNano() {
+			return nil, false
+		}
+		ctx, cancel := context.WithTimeout(ctx, rivalsWait)
+		defer cancel()
+		a, err := f.answer(ctx, v.t, log.Last, q)
+		return a.Rivals, err == nil && !a.Rejects
+	}
+}
+
+// gateTables lets the node answer commands. The alias keeps the embedded field unexported.
+type gateTables = gate.IndexedTables
+
+// indexedTables returns gate.Indexed.
+func (f *Fold) indexedTables() (all []gate.IndexedTable) {
+	for _, t := range f.sink.tables {
+		if !f.hasAllRivals(t) {
+			continue
+		}
+		answer := func(ctx context.Context, asOf uint64, q *gate.Query) (gate.Answer, error) {
+			return f.answer(ctx, t, asOf, q)
+		}
+		all = append(all, gate.IndexedTable{Identity: t.indexes.Identity(), Answer: answer})
+	}
+	return all
+}

@@ -266,3 +266,16 @@ func TestEachRuleHasAFlagOfItsOwn(t *testing.T) {
 	testkit.Must(t, w.fold("apply", "--yes", "-f", rows, "--allow-duplicates", "--ignore-lost-bucket"))
 	testkit.Must(t, w.fold("put", "Client", "{host: free.example, token: free}"))
 }
+
+func TestPutRenewsTheWholeTTLAfterAnEdit(t *testing.T) {
+	w := newGateWorld(t, natskv.BucketConfig{})
+	w.put(noted("old"))
+	old := w.last(noted(""))
+	half := kv.PutOptions{TTL: time.Hour, Expires: old.UnixNano + int64(30*time.Minute)}
+	testkit.Value(w.bucket.Put(w.ctx, old.Key, old.Value, half))
+	testkit.Must(t, writePaths()["fold edit"].prepare(w, nil, noted("edited"), 0)())
+	w.wantExpires(time.Unix(0, half.Expires))
+
+	holdsAll(t, testkit.Value(w.command("", "put", "Client", clientText(noted("new")))), "expires in 1h0m0s")
+	holdsAll(t, fmt.Sprint(w.fold("put", "Client", "{host: a, $expires: '2030-01-01T00:00:00Z'}")), "with $ttl")
+}

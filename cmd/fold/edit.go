@@ -87,6 +87,9 @@ func (w *editCommand) edit(ctx context.Context, args []string) error {
 // saveDraft writes the row to a file that only the user can read.
 func (w *editCommand) saveDraft() (path string, err error) {
 	fmt.Fprintf(&w.draft, "# Revision %d in bucket %q. An unchanged or empty file writes nothing.\n", w.old.Version.Seq(), w.bucketOf(w.table))
+	if deadline := deadlineOf(w.old); !deadline.IsZero() {
+		fmt.Fprintf(&w.draft, "# The row expires at %s. To change that, add $ttl.\n", stamp(deadline))
+	}
 	row := w.shown(w.old)
 	w.decoded = row.Message
 	if row.Hide && row.Message != nil {
@@ -175,7 +178,7 @@ func (w *editCommand) edited(path string) (*kv.BatchOp, error) {
 	case err != nil:
 		return nil, err
 	case key != w.old.Key:
-		return nil, failure("to move a row, put the new one and delete the old one", "an edit can't change the key, and the file has %s", w.label(key))
+		return nil, failure("to move a row, delete it and put the new one", "an edit can't change the key, and the file has %s", w.label(key))
 	case w.decoded == nil:
 		op, err = w.table.Encode(row.Message, row.Vars)
 	default:

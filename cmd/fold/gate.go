@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/fold/claims"
 	"github.com/typedfold/fold/internal/fold/gate"
 	"github.com/typedfold/fold/internal/fold/plan"
@@ -38,6 +39,7 @@ func (f *gateFlags) addGateFlags(c *cobra.Command) {
 type askedRows struct {
 	gateFlags
 	nodes *keptRows
+	warn  func(text string)
 	// hasListed is true if the command has just compared its rows with the table, so that no listing is of use.
 	hasListed bool
 
@@ -123,7 +125,14 @@ func (r *askedRows) Rivals(ctx context.Context, q *gate.Query) ([]gate.Rival, er
 		return answer.Rivals, nil
 	}
 	listed, err := r.list(ctx, q)
-	return append(answer.Rivals, listed...), err
+	if r.nodes.bucket.Bulk().IsDenied(err) { // a user that may only write needs no other right
+		r.warn("duplicates are not checked, since no node has answered and this NATS user may not read the table")
+	} else if err != nil {
+		const hint = "no node has answered, so the command reads the table; give it a longer --timeout, " +
+			"or skip the check with --allow-duplicates"
+		return nil, &cli.Error{Code: codeOf(err), Err: err, Advice: hint}
+	}
+	return append(answer.Rivals, listed...), nil
 }
 
 // forPlan implements plan.Rivals.
@@ -151,11 +160,12 @@ func (r *askedRows) ask(ctx context.Context, log kv.LogInfo, q *gate.Query) (ans
 // list answers a query from the table's rows in the bucket, and from those that the nodes keep.
 func (r *askedRows) list(ctx context.Context, q *gate.Query) (all []gate.Rival, _ error) {
 	table, match := q.Table.Schema, q.Matcher()
-	scope, err := kv.Prefixes(table.Prefix())
+	prefixes := q.Prefixes()
+	scope, err := kv.Prefixes(prefixes...)
 	if err != nil {
 		return nil, err
 	}
-	read := plan.Read{Prefixes: []string{table.Prefix()}, Found: map[string]bool{}, Needs: table.Accepts}
+	read := plan.Read{Prefixes: prefixes, Found: map[string]bool{}, Needs: table.Accepts}
 	mayBeKept := hasKeptRows(table) && r.nodes.mayKeep(ctx)
 	err = r.nodes.bucket.Bulk().List(ctx, bulk.Listing{Scope: scope}, func(u *kv.Update) {
 		all = append(all, match(u)...)

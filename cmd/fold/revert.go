@@ -195,7 +195,7 @@ func (p *program) admitRevert(ctx context.Context, f *revertFlags, tables codecs
 		}
 	}
 	nodes := &keptRows{conn: x.conn, bucket: origin, named: x.bucket, writes: true}
-	rows := &askedRows{gateFlags: f.gateFlags, nodes: nodes}
+	rows := &askedRows{gateFlags: f.gateFlags, nodes: nodes, warn: p.printWarning}
 	for _, t := range tables.own {
 		nodes.tables = append(nodes.tables, t.Schema)
 	}

@@ -198,8 +198,7 @@ func (o *batchAttempt) message(s *batchWrite, number, carrier int) (string, nats
 // opHeader returns the headers of an operation, without its preconditions.
 func (b *Bucket) opHeader(op *kv.BatchOp) nats.Header {
 	o := op.Put
-	o.TTL = b.stream.RestOfTTL(o)
-	h := putHeader(o)
+	h := putHeader(o, b.stream.RestOfTTL(o))
 	if op.Kind == kv.BatchDelete {
 		_, h = deleteHeader(op.Purge)
 	}

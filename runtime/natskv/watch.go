@@ -60,7 +60,7 @@ func (b *Bucket) VersionsIn(ctx context.Context, scope kv.Scope, revision uint64
 func (b *Bucket) Sampler(info *jetstream.StreamInfo) kvwatch.Sampler { return b.watches.Sampler(info) }
 
 func keyVersionOf(u *kv.Update) kv.KeyVersion {
-	return kv.KeyVersion{Key: u.Key, Version: u.Version, Op: u.Op, UnixNano: u.UnixNano, TTL: u.TTL}
+	return kv.KeyVersion{Key: u.Key, Version: u.Version, Op: u.Op, UnixNano: u.UnixNano, TTL: u.Lifetime()}
 }
 
 // Scan is like [Bucket.Keys], but also returns the values.

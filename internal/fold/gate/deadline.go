@@ -55,7 +55,7 @@ func (*DeadlineError) Hint() string {
 
 // Keeping returns o with the deadline of the value old.
 func Keeping(o kv.PutOptions, old *kv.Update) kv.PutOptions {
-	o.TTL, o.Expires = old.Lifetime(), old.Deadline()
+	o.TTL, o.Expires = old.TTL, old.Deadline()
 	if old.TTL < 0 {
 		o.TTL = bulk.TTLNever
 	}
@@ -73,7 +73,7 @@ func Outlives(old *kv.Update, o kv.PutOptions) bool {
 	case o.Expires != 0:
 		return old.Deadline() > o.Expires
 	}
-	return old.TTL > o.TTL
+	return old.Lifetime() > o.TTL
 }
 
 // oldReads limits the concurrent reads of a batch's keys.
@@ -86,14 +86,13 @@ func (a *admission) settleDeadlines(ctx context.Context) error {
 		if op.Kind == kv.BatchDelete || op.Kind == kv.BatchCreate || (op.Lifetime == Given && op.Put.TTL <= 0) {
 			continue
 		}
-		old := op.Old
-		if old == nil {
-			old = a.expectedRow(op)
-		}
-		if old == nil {
+		switch {
+		case op.Old != nil:
+			if err := settleDeadline(op, op.Old); err != nil {
+				return a.refuse(i, err)
+			}
+		case !a.settleByNode(op):
 			unread = append(unread, i)
-		} else if err := settleDeadline(op, old); err != nil {
-			return a.refuse(i, err)
 		}
 	}
 	if len(unread) == 0 {
@@ -102,15 +101,20 @@ func (a *admission) settleDeadlines(ctx context.Context) error {
 	return a.readDeadlines(ctx, unread)
 }
 
-// expectedRow returns the node's row if it has the revision that op expects, and otherwise nil.
-func (a *admission) expectedRow(op *Op) *kv.Update {
-	if a.Rows == nil || op.At.IsUnknown() {
-		return nil
+// settleByNode reports whether the node's row is enough to settle op, which spares the common writes a read.
+func (a *admission) settleByNode(op *Op) bool {
+	if a.Rows == nil {
+		return false
 	}
-	if row := a.Rows.Row(op.Key); row.Revision == op.At.Seq() {
-		return row.update(op.Key)
+	if log, _ := a.Rows.Log(); log.Mirror && !log.Markers.MessageTTL { // it ignores the TTLs of its origin
+		return false
 	}
-	return nil
+	row := a.Rows.Row(op.Key)
+	if op.Lifetime == Given && row.TTL > 0 && row.TTL <= op.Put.TTL { // a renewal
+		return true
+	}
+	isExpected := !op.At.IsUnknown() && row.Revision == op.At.Seq()
+	return isExpected && row.TTL <= 0 && settleDeadline(op, row.update(op.Key)) == nil
 }
 
 func (s Served) update(key string) *kv.Update {
@@ -172,7 +176,11 @@ func (a *admission) ttlSettings(ctx context.Context) (hasTTLs, hasHistory bool, 
 	if a.Rows != nil {
 		log, isKnown = a.Rows.Log()
 	}
-	if nats, ok := a.Bucket.(bulk.Bucket); ok {
+	origin, err := bulk.OriginOf(ctx, a.Bucket)
+	if err != nil {
+		return false, false, err
+	}
+	if nats, ok := origin.(bulk.Bucket); ok {
 		hasTTLs, hasHistory, err = nats.Bulk().TTLSettings(ctx)
 		return hasTTLs || log.Markers.MessageTTL, hasHistory, err
 	}

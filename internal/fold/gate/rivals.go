@@ -101,6 +101,14 @@ func (q *Query) InStore(ctx context.Context, g store.Getter, row func(key string
 	return all, nil
 }
 
+// Prefixes returns what a listing must cover to answer the query.
+func (q *Query) Prefixes() []string {
+	if len(q.Tuples) > 0 || len(q.Spelled) != 1 {
+		return []string{q.Table.Schema.Prefix()}
+	}
+	return []string{index.NewTwins(q.Indexes).Prefix(q.Spelled[0].Key)}
+}
+
 // Matcher returns a function that answers the query for one row of a listing. It finds no twins of a delete.
 func (q *Query) Matcher() func(row *kv.Update) []Rival {
 	wanted := make(map[string]bool, len(q.Tuples))

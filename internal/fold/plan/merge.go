@@ -23,14 +23,14 @@ func (p *Plan) merge(c *Change) (same bool, err error) {
 	return false, p.checkStatus(c)
 }
 
-// HasWantedTTL reports whether the old value's TTL is no difference. One that is the rest of an earlier TTL, as after
-// the write of a status, counts as any.
+// HasWantedTTL reports whether the old value's TTL is no difference. After a write that has kept its deadline, such
+// as that of a status, the TTL may be only the rest of the wanted one.
 func (c *Change) HasWantedTTL() bool {
 	switch {
 	case c.New.Expires != 0:
 		return c.New.Expires == c.Old.At(c.Key).Deadline()
 	case c.Old.Expires != 0:
-		return c.New.TTL > 0
+		return c.New.TTL > 0 && (c.New.TTL >= c.Old.TTL || c.New.sameTTL(&c.Old.Value))
 	}
 	return c.New.sameTTL(&c.Old.Value) && (c.New.TTL < 0) == (c.Old.TTL < 0)
 }

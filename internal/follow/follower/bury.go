@@ -78,10 +78,18 @@ func (s *shortenings) see(u *kv.Update) (bool, error) {
 	return now.IsShortened, nil
 }
 
-// graves has the revisions of the expired rows that still need a marker. It is safe for concurrent use.
+// grave is an expired row that needs a marker. Any revision after its own is of another row.
+type grave struct {
+	// log is its number among the fold's Logs.
+	log      uint32
+	revision uint64
+	deadline int64
+}
+
+// graves has those rows. It is safe for concurrent use.
 type graves struct {
-	mu        sync.Mutex
-	revisions map[string]uint64
+	mu   sync.Mutex
+	rows map[string]grave
 	// isDigging is true while a goroutine writes the markers. isDenied is true once the user may not.
 	isDigging, isDenied bool
 }
@@ -90,34 +98,34 @@ type graves struct {
 func (g *graves) forget(b *Batch) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	for i := 0; len(g.revisions) > 0 && !b.Injected() && i < len(b.Updates); i++ {
-		if u := &b.Updates[i]; u.Op != kv.OpAgedOut {
-			delete(g.revisions, u.Key)
+	for i := 0; len(g.rows) > 0 && !b.Injected() && i < len(b.Updates); i++ {
+		if u := &b.Updates[i]; u.Reason != kv.ReasonMaxAge {
+			delete(g.rows, u.Key)
 		}
 	}
 }
 
 // next returns the rows that are left. Without any, it ends the turn of the goroutine.
-func (g *graves) next() map[string]uint64 {
+func (g *graves) next() map[string]grave {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.isDigging = len(g.revisions) > 0
-	return maps.Clone(g.revisions)
+	g.isDigging = len(g.rows) > 0
+	return maps.Clone(g.rows)
 }
 
 func (g *graves) has(key string) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.revisions[key] != 0
+	return g.rows[key] != grave{}
 }
 
 // end drops a key, or all keys for good if the user may not write.
 func (g *graves) end(key string, isDenied bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	delete(g.revisions, key)
+	delete(g.rows, key)
 	if isDenied {
-		g.isDenied, g.revisions = true, nil
+		g.isDenied, g.rows = true, nil
 	}
 }
 
@@ -141,33 +149,35 @@ func (f *Follower) noteGraves(changes []repair.Change, log kv.LogInfo) (err erro
 func (f *Follower) noteMarkedGraves(updates []kv.Update) (err error) {
 	for i := 0; f.notes.hasTTLs && f.mirrors() && i < len(updates) && err == nil; i++ {
 		u := &updates[i]
-		if u.Op == kv.OpAgedOut && !u.Version.IsUnknown() && f.mayBury(f.log.latest.Load().info) {
+		isMarker := u.Reason == kv.ReasonMaxAge && !u.Version.IsUnknown()
+		if isMarker && f.cfg.Tables.KindOf(u.Key) == protocol.RowMirrored && f.mayBury(f.log.latest.Load().info) {
 			err = f.noteGrave(u.Key, u.Version.Seq(), u.UnixNano+protocol.ExpiryGrace)
 		}
 	}
 	return err
 }
 
-// noteGrave records a key if its row needs a marker at a server time. Any later revision is of another row.
+// noteGrave records a key if its row needs a marker at a server time.
 func (f *Follower) noteGrave(key string, revision uint64, now int64) error {
 	life, _, err := layout.ReadLifetime(f.cfg.Store, key)
-	if life.IsShortened && life.Deadline <= now && f.sweeper.graves.add(key, revision) {
+	row := grave{log: f.Logs().Updates, revision: revision, deadline: life.Deadline}
+	if life.IsShortened && life.Deadline <= now && f.sweeper.graves.add(key, row) {
 		f.wg.Go(f.buryAll)
 	}
 	return err
 }
 
 // add reports whether the caller must start the goroutine.
-func (g *graves) add(key string, revision uint64) (starts bool) {
+func (g *graves) add(key string, row grave) (starts bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.isDenied || len(g.revisions) >= maxUnburied {
+	if g.isDenied || len(g.rows) >= maxUnburied {
 		return false
 	}
-	if g.revisions == nil {
-		g.revisions = map[string]uint64{}
+	if g.rows == nil {
+		g.rows = map[string]grave{}
 	}
-	g.revisions[key] = revision
+	g.rows[key] = row
 	starts, g.isDigging = !g.isDigging, true
 	return starts
 }
@@ -181,14 +191,14 @@ func (f *Follower) buryAll() {
 		if len(left) == 0 {
 			return
 		}
-		for key, revision := range left {
+		for key, row := range left {
 			if s := f.Status(); !s.IsWatching() {
 				break
 			}
 			if !g.has(key) {
 				continue
 			}
-			err := f.bury(f.ctx, key, revision)
+			err := f.bury(f.ctx, key, row)
 			isDenied := f.logHas.Bulk.IsDenied(err)
 			if err != nil && !isDenied && !errors.Is(err, kv.ErrConflict) {
 				break
@@ -199,7 +209,7 @@ func (f *Follower) buryAll() {
 }
 
 // bury writes a marker, unless the key has a message that is newer than the row that has expired.
-func (f *Follower) bury(ctx context.Context, key string, revision uint64) error {
+func (f *Follower) bury(ctx context.Context, key string, row grave) error {
 	b, ok := f.cfg.Watcher.(kv.Bucket)
 	if !ok || !f.mayBury(f.log.latest.Load().info) {
 		return nil
@@ -208,7 +218,9 @@ func (f *Follower) bury(ctx context.Context, key string, revision uint64) error 
 	if err != nil && !errors.Is(err, kv.ErrKeyNotFound) {
 		return err
 	}
-	if last.Op != kv.OpAgedOut && last.Version.Seq() > revision {
+	// Only the time shows a new log that the fold has yet to notice.
+	isLater := last.Op != kv.OpAgedOut && (last.Version.Seq() > row.revision || last.UnixNano > row.deadline)
+	if isLater || f.Logs().Bucket != row.log {
 		return nil
 	}
 	_, err = b.Delete(ctx, key, kv.DeleteOptions{At: bucket.WhileEvicted(kv.BatchDelete, last.Version)})

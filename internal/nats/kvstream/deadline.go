@@ -25,17 +25,10 @@ func (st *Stream) RestOfTTL(o kv.PutOptions) time.Duration {
 	return max(min(o.TTL, time.Unix(0, o.Expires).Sub(st.ServerTime())), time.Second)
 }
 
-// roundingSlack is how much longer than its deadline an ordinary value stays, since its TTL is rounded up.
-const roundingSlack = 2 * time.Second
-
-// EndIfOverdue turns a value that the server keeps beyond its deadline into an age-out marker. The server does so if
-// the write has arrived too late, and in a bucket with a history and markers, where it raises a short TTL.
+// EndIfOverdue turns a value that the server keeps beyond its deadline into an age-out marker. A TTL is rounded up, a
+// write may arrive too late, and in a bucket with a history and markers the server raises a short TTL.
 func (st *Stream) EndIfOverdue(u *kv.Update) {
-	if u.Op != kv.OpPut || u.Expires == 0 {
-		return
-	}
-	isLate, isExtended := u.UnixNano >= u.Expires, u.TTL-u.Lifetime() > roundingSlack
-	if isLate || (isExtended && st.ServerTime().UnixNano() >= u.Expires) {
+	if u.Op == kv.OpPut && u.Expires != 0 && max(u.UnixNano, st.ServerTime().UnixNano()) >= u.Expires {
 		u.Op, u.Reason, u.Value = kv.OpAgedOut, kv.ReasonMaxAge, nil
 	}
 }

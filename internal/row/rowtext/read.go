@@ -356,6 +356,8 @@ func (r *Reader) rowFields(n *node, fields []node, m protoreflect.Message, row *
 		r.fail(n.line, "a row has either %s or %s", memberDelete, memberRaw)
 	case hasMessage && (row.Key != "" || row.ContentType != ""):
 		r.fail(n.line, "%s and %s are for a row with %s; remove them", memberKey, memberContentType, memberRaw)
+	case !row.Expires.IsZero() && row.TTL == 0 && !row.NoTTL:
+		r.fail(n.line, "%s does not set a deadline; give the row a lifetime with %s", memberExpires, memberTTL)
 	}
 	for i := range row.Table.Vars {
 		v := &row.Table.Vars[i]

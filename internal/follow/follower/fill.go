@@ -167,7 +167,7 @@ func (e inLoop) handle(*Follower) machine.Input { return e() }
 type Attempt struct {
 	f     *Follower
 	epoch uint64
-	// AsOf is the last revision that the attempt is about. The fold has applied it.
+	// AsOf is the last revision that the attempt is about. After Settle, the fold has applied it.
 	AsOf uint64
 	// Record is what the store has missed, as of the last call.
 	kept.Record
@@ -191,21 +191,28 @@ func (f *Follower) BeginAttempt(ctx context.Context) (*Attempt, error) {
 		}
 		return nil
 	})
-	if err != nil {
-		return nil, err
-	}
+	return a, err
+}
+
+// Settle waits until the fold has all that the log holds of the revisions in doubt. Call it before judging any row.
+func (a *Attempt) Settle(ctx context.Context) error {
 	missedTo := max(a.Record.AsOf, a.PurgeSeen)
-	return a, f.settleOnWatch(ctx, min(missedTo, f.Status().Head)) // a doubt about an empty log ends at revision 1
+	return a.f.settleOnWatch(ctx, min(missedTo, a.f.Status().Head)) // a doubt about an empty log ends at revision 1
 }
 
 // settleOnWatch is WaitSettled, but ends with the watch. The cursor would not do: it may have passed a write whose
-// successor has yet to arrive, and the store would then count that write as received.
+// successor has yet to arrive, and the store would then count that write as received. But a mirror that is cut off
+// settles nothing, and has no successor to deliver.
 func (f *Follower) settleOnWatch(ctx context.Context, revision uint64) error {
 	return f.WaitFor(ctx, revision, func(s *Status) (bool, error) {
 		if s.watch == nil {
 			return false, ErrInterrupted
 		}
-		return s.Settled >= revision, nil
+		var isCutOff bool
+		if s.whole != nil {
+			_, isCutOff = s.whole.Origin()
+		}
+		return s.Settled >= revision || (isCutOff && s.Cursor.Revision() >= revision), nil
 	})
 }
 

@@ -127,6 +127,9 @@ func (x *filler) attempt(ctx context.Context) (err error) {
 		if !x.f.KeepsRows() && !x.survey.showsEviction {
 			break
 		}
+		if err := a.Settle(ctx); err != nil {
+			return err
+		}
 		passes := x.passes.Load()
 		if err := x.takeRows(ctx, a); err != nil {
 			return err
@@ -208,6 +211,9 @@ func (x *filler) isConfirmed(s *follower.Status) bool {
 func (x *filler) confirm(ctx context.Context) error {
 	x.search.dropPass()
 	a, err := x.f.BeginAttempt(ctx)
+	if err == nil {
+		err = a.Settle(ctx)
+	}
 	if s := x.f.Status(); err != nil || !x.isConfirmed(&s) { // it may have missed more meanwhile
 		return err
 	}

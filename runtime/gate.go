@@ -5,11 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/typedfold/fold/internal/fold/claims"
 	"github.com/typedfold/fold/internal/fold/gate"
 	"github.com/typedfold/fold/internal/fold/plan"
+	"github.com/typedfold/fold/internal/fold/unique"
 	"github.com/typedfold/fold/internal/follow/condition"
 	"github.com/typedfold/fold/internal/row/index"
 	"github.com/typedfold/fold/internal/row/rowcodec"
@@ -38,10 +40,14 @@ func (w *writer) gated(op kv.BatchOp) gate.Op {
 	return g
 }
 
-// indexes returns those of the writer's table in its fold, or nil. It has the form that plan.Plan.Ops needs.
+// indexes returns those of the writer's table in its fold. Without a fold it returns them only if one is unique, and
+// otherwise nil. It has the form that plan.Plan.Ops needs.
 func (w *writer) indexes(*rowcodec.Table) *index.Table {
 	if v := w.views[w.desc]; v != nil && w.fold() != nil {
 		return v.t.indexes
+	}
+	if c, err := w.desc.compile(); err == nil {
+		return c.uniques()
 	}
 	return nil
 }
@@ -51,7 +57,7 @@ func gateOf(n int, writerOf func(i int) *writer) gate.Gate {
 	var g gate.Gate
 	for i := 0; i < n && g.Rows == nil; i++ {
 		w := writerOf(i)
-		g.Bucket = w.bucket
+		g.Bucket, g.Warn = w.bucket, w.warnOfUnchecked
 		if w.fold() != nil {
 			g.Rows = &servedRows{w: w, f: w.fold(), writerOf: writerOf}
 		}
@@ -61,12 +67,16 @@ func gateOf(n int, writerOf func(i int) *writer) gate.Gate {
 
 func (w *writer) gate() gate.Gate { return gateOf(1, func(int) *writer { return w }) }
 
-// admit is Admit for one operation.
-func (w *writer) admit(ctx context.Context, op *gate.Op) (gate.Pass, error) {
-	ops := []gate.Op{*op}
-	pass, err := w.gate().Admit(ctx, ops)
-	op.Put = ops[0].Put
-	return pass, alone(refusedBy(ops, err))
+// warnOfUnchecked implements gate.Gate.Warn.
+func (w *writer) warnOfUnchecked(table string, why error) {
+	w.logger().Warn("fold: unique values are checked only against the last two minutes of writes, since this writer "+
+		"lacks rows of the table and no node has answered", "table", table, "err", why,
+		"hint", "run a node that has the whole table, and give it and this user the role writer")
+}
+
+// parts returns gate.Gate.Parts with the errors of this package.
+func (w *writer) parts(ops []gate.Op) *gate.Parts {
+	return w.gate().Parts(ops, func(err error) error { return alone(refusedBy(ops, err)) })
 }
 
 // refusedBy turns the gate's errors about duplicates into rejections. err may be nil.
@@ -89,13 +99,16 @@ func alone(err error) error {
 	for _, refused := range gate.Refusals(err) {
 		causes = append(causes, refused.Err)
 	}
-	if len(causes) == 1 {
+	switch len(causes) {
+	case 0:
+		return err
+	case 1:
 		return causes[0]
 	}
 	return errors.Join(causes...)
 }
 
-// servedRows implements gate.Rows. w is a writer of the fold.
+// servedRows implements gate.OwnRows. w is a writer of the fold.
 type servedRows struct {
 	w        *writer
 	f        *Fold
@@ -131,6 +144,54 @@ func (r *servedRows) Row(key string) gate.Served {
 		}
 	}
 	return gate.Served{}
+}
+
+func (r *servedRows) Value(key string) *kv.Update {
+	t := r.f.sink.table(key)
+	if t == nil {
+		return nil
+	}
+	s, err := t.live()
+	if err != nil {
+		return nil
+	}
+	var loader rowcodec.Loader
+	defer loader.Release()
+	row, err := loader.Load(s, key) // the last good one, which a put may expect like any other earlier revision
+	if err != nil || !row.Exists {
+		return nil
+	}
+	value := bytes.Clone(row.Value)
+	return &kv.Update{Op: kv.OpPut, Key: key, Version: row.Version, Value: value, ContentType: row.ContentType}
+}
+
+func (r *servedRows) Follows(x *index.Table, prefix string) bool {
+	log, _ := r.f.follower.Reading()
+	hasTable := slices.ContainsFunc(r.f.sink.tables, func(t *table) bool { return t.indexes == x })
+	return hasTable && r.f.o.Scope.Contains(prefix) && !log.Filtered
+}
+
+// A write waits nodeWait for its fold before it lists what that lacks, and longNodeWait if that is too much.
+const nodeWait, longNodeWait = 200 * time.Millisecond, 30 * time.Second
+
+func (r *servedRows) Settled(ctx context.Context, head kv.LogInfo, insists bool) (_ uint64, canWait bool) {
+	f, logs := r.f, r.f.logs()
+	isSameLog := logs.Rows == logs.Bucket && (f.follower.IsMirror() || f.follower.Follows(head))
+	if !isSameLog {
+		return 0, false
+	}
+
+	canWait, patience := runningCallOf(ctx) == nil, nodeWait
+	if insists {
+		patience = longNodeWait
+	}
+	if canWait && f.follower.Status().Settled < head.Last && (insists || f.slowCall() == nil) {
+		ctx, cancel := context.WithTimeout(ctx, patience)
+		defer cancel()
+		defer f.follower.SkipWindows(ctx)()
+		_ = f.follower.WaitSettled(ctx, head.Last) // the result shows a failure
+	}
+	return f.follower.Status().Settled, canWait
 }
 
 // Rivals finds none in a store that fails, since a node with a broken disk must still be able to write.
@@ -234,6 +295,19 @@ func (f *Fold) answer(ctx context.Context, t *table, asOf uint64, q *gate.Query)
 	return a, err
 }
 
+// answerTaken is gate.IndexedTable.Taken.
+func (f *Fold) answerTaken(ctx context.Context, t *table, q *unique.Question) (unique.Answer, error) {
+	if err := f.awaitCurrent(ctx, q.AsOf); err != nil {
+		return unique.Answer{}, err
+	}
+	return (&view{t: t}).writer(f.source).gate().Taken(ctx, gate.Query{Table: t.Table, Indexes: t.indexes}, q)
+}
+
+// writer returns one that has only what the gate needs.
+func (v *view) writer(b kv.Bucket) *writer {
+	return &writer{bucket: b, desc: v.t.desc, reader: &v.t.feed.fold, views: map[*desc]*view{v.t.desc: v}}
+}
+
 // awaitCurrent waits until the fold has settled a revision. It fails if the fold's rows may still be outdated.
 func (f *Fold) awaitCurrent(ctx context.Context, revision uint64) error {
 	defer f.follower.SkipWindows(ctx)()
@@ -289,7 +363,13 @@ func (f *Fold) indexedTables() (all []gate.IndexedTable) {
 		answer := func(ctx context.Context, asOf uint64, q *gate.Query) (gate.Answer, error) {
 			return f.answer(ctx, t, asOf, q)
 		}
-		all = append(all, gate.IndexedTable{Identity: t.indexes.Identity(), Answer: answer})
+		indexed := gate.IndexedTable{Identity: t.indexes.Identity(), Answer: answer}
+		if t.indexes.HasUnique() {
+			indexed.Taken = func(ctx context.Context, q *unique.Question) (unique.Answer, error) {
+				return f.answerTaken(ctx, t, q)
+			}
+		}
+		all = append(all, indexed)
 	}
 	return all
 }

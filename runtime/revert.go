@@ -214,12 +214,12 @@ func (v *view) revert(ctx context.Context, p rawPrefix, o RevertOptions, add fun
 	}
 	refused := v.t.leaveOutUnusable(plan)
 	r, fence := v.t.journal, newFencing(o.FencingToken)
-	pass, err := v.admitRevert(ctx, plan, o)
+	pass, parts, err := v.admitRevert(ctx, plan, o)
 	if err != nil {
 		return 0, 0, fmt.Errorf("revert table %s: %w", v.t.Name, err)
 	}
 	if !o.DryRun {
-		err = plan.Write(ctx, r.bucket, checkedFirst(fence.on(r.bucket), checkLog), func(int) {})
+		err = plan.Write(ctx, r.bucket, checkedFirst(fence.on(r.bucket), checkLog), parts, func(int) {})
 	}
 	from, to := plan.Revisions()
 	pass.End(to, err)
@@ -254,9 +254,8 @@ func (v *view) revert(ctx context.Context, p rawPrefix, o RevertOptions, add fun
 }
 
 // admitRevert passes a revert through the gate as a whole, so that it can swap unique values back.
-func (v *view) admitRevert(ctx context.Context, plan *journal.Plan, o RevertOptions) (gate.Pass, error) {
-	t := v.t
-	w := &writer{bucket: t.journal.bucket, desc: t.desc, reader: &t.feed.fold, views: map[*desc]*view{t.desc: v}}
+func (v *view) admitRevert(ctx context.Context, plan *journal.Plan, o RevertOptions) (gate.Pass, *gate.Parts, error) {
+	t, w := v.t, v.writer(v.t.journal.bucket)
 	ops := plan.Ops(func(string) (*rowcodec.Table, *index.Table) {
 		if o.AllowDuplicates {
 			return t.Table, nil
@@ -267,7 +266,7 @@ func (v *view) admitRevert(ctx context.Context, plan *journal.Plan, o RevertOpti
 	if err = alone(refusedBy(ops, err)); errors.Is(err, ErrDuplicate) {
 		err = revertDuplicateError{err}
 	}
-	return pass, err
+	return pass, w.parts(ops), err
 }
 
 type revertDuplicateError struct{ error }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"sync"
 
@@ -45,8 +46,10 @@ type askedRows struct {
 
 	// isSilent is true once no node has answered a query.
 	isSilent bool
-	indexes  map[*rowcodec.Table]*index.Table
-	claims   claims.Set
+	// askedAt is the bucket's last revision before the first query, or nil.
+	askedAt *uint64
+	indexes map[*rowcodec.Table]*index.Table
+	claims  claims.Set
 }
 
 // indexesOf returns gate.Op.Indexes. t may be nil.
@@ -65,7 +68,25 @@ func (r *askedRows) indexesOf(t *rowcodec.Table) *index.Table {
 
 // admit applies the gate's rules to ops, which it may change. label names a row.
 func (r *askedRows) admit(ctx context.Context, ops []gate.Op, label func(key string) string) error {
-	refusals := gate.Refusals(gate.Gate{Bucket: r.nodes.bucket, Rows: r}.Check(ctx, ops))
+	return explainRefusal(ops, label, gate.Gate{Bucket: r.nodes.bucket, Rows: r}.Check(ctx, ops))
+}
+
+// parts claims the unique values of operations that admit has passed. listedAt is the revision as of which the command
+// has compared them with the table itself, or 0.
+func (r *askedRows) parts(ops []gate.Op, label func(key string) string, listedAt uint64) *gate.Parts {
+	checkedTo := uint64(math.MaxUint64) // without a query, no value is new
+	if r.hasListed {
+		checkedTo = listedAt
+	} else if r.askedAt != nil {
+		checkedTo = *r.askedAt
+	}
+	explain := func(err error) error { return explainRefusal(ops, label, err) }
+	return gate.Gate{Bucket: r.nodes.bucket}.Parts(ops, explain).CheckedTo(checkedTo)
+}
+
+// explainRefusal returns the command's error for one of the gate, which may be nil.
+func explainRefusal(ops []gate.Op, label func(key string) string, refusal error) error {
+	refusals := gate.Refusals(refusal)
 	if len(refusals) == 0 {
 		return nil
 	}
@@ -110,6 +131,9 @@ func (r *askedRows) Rivals(ctx context.Context, q *gate.Query) ([]gate.Rival, er
 	log, err := r.nodes.bucket.Info(ctx)
 	if err != nil {
 		return nil, err
+	}
+	if r.askedAt == nil {
+		r.askedAt = &log.Last
 	}
 	var standing heal.Standing
 	var asking sync.WaitGroup // beside a tool that subscribes to all subjects, each question takes a second

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/fold/gate"
 	"github.com/typedfold/fold/internal/fold/journal"
 	"github.com/typedfold/fold/internal/row/index"
 	"github.com/typedfold/fold/internal/row/rowcodec"
@@ -151,7 +152,8 @@ func (p *program) revert(ctx context.Context, f *revertFlags, path string, table
 	}
 	p.warnOfKeptTTL(outliving...)
 	p.warnOfOtherAuthors(f, h, r)
-	if err := p.admitRevert(ctx, f, tables, x, plan); err != nil {
+	parts, err := p.admitRevert(ctx, f, tables, x, plan)
+	if err != nil {
 		return err
 	}
 	if f.dryRun {
@@ -165,7 +167,7 @@ func (p *program) revert(ctx context.Context, f *revertFlags, path string, table
 		if err != nil {
 			return err
 		}
-		err = plan.Write(ctx, x.bucket, fenced, func(n int) { x.prog.step(fmt.Sprintf("%d of %s written", n, plural(total, "row"))) })
+		err = plan.Write(ctx, x.bucket, fenced, parts, func(n int) { x.prog.step(fmt.Sprintf("%d of %s written", n, plural(total, "row"))) })
 		r = base.with(plan, true)
 		if err != nil {
 			again := fmt.Sprintf("--to %s --until %s", &f.to, f.end(r.Cursor))
@@ -184,14 +186,16 @@ func (p *program) revert(ctx context.Context, f *revertFlags, path string, table
 }
 
 // admitRevert passes a revert through the gate as a whole, so that it can swap unique values back.
-func (p *program) admitRevert(ctx context.Context, f *revertFlags, tables codecs, x *pair, plan *journal.Plan) error {
+func (p *program) admitRevert(
+	ctx context.Context, f *revertFlags, tables codecs, x *pair, plan *journal.Plan,
+) (*gate.Parts, error) {
 	origin, err := x.bucket.Origin(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if len(tables.own) == 0 && !f.allowDuplicates {
 		if tables.own, err = p.indexedTables(ctx, x); err != nil {
-			return err
+			return nil, err
 		}
 	}
 	nodes := &keptRows{conn: x.conn, bucket: origin, named: x.bucket, writes: true}
@@ -203,7 +207,8 @@ func (p *program) admitRevert(ctx context.Context, f *revertFlags, tables codecs
 		t := tables.find(key)
 		return t, rows.indexesOf(t)
 	})
-	return rows.admit(ctx, ops, strconv.Quote)
+	err = rows.admit(ctx, ops, strconv.Quote)
+	return rows.parts(ops, strconv.Quote, 0), err
 }
 
 // indexedTables returns the tables for which the store has indexes, from the schema of the working directory. It warns

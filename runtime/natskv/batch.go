@@ -40,9 +40,11 @@ func (b *Bucket) WriteBatch(ctx context.Context, batch kv.Batch) (kv.Version, er
 		return kv.Version{}, fmt.Errorf("write batch: %w", err)
 	}
 	batch.Fence = fence
+	claims := bucket.ClaimsOf(ctx, batch.Ops...)
+	batch.Ops = withKept(claims, batch.Ops)
 	last, err := b.writeBatch(ctx, batch)
 	if err != nil {
-		return kv.Version{}, fmt.Errorf("write batch: %w", err)
+		return kv.Version{}, fmt.Errorf("write batch: %w", ifKeptChanged(claims, err))
 	}
 	return last, nil
 }
@@ -56,6 +58,9 @@ func (b *Bucket) writeBatch(ctx context.Context, batch kv.Batch) (kv.Version, er
 	}
 	n := len(batch.Ops)
 	s := batchWrite{name: "write batch", batch: batch, expect: make([]uint64, n)}
+	if s.claims = bucket.ClaimsOf(ctx, batch.Ops...); s.claims != nil {
+		s.markers = s.claims.Inside
+	}
 	for i := range batch.Ops {
 		var err error
 		if s.expect[i], err = preconditionOf(&batch.Ops[i])(expectAny, nil); err != nil {
@@ -100,6 +105,9 @@ type batchWrite struct {
 	expect []uint64
 	check  fenceCheck
 	call   *call
+	// claims are those with which the call begins, or nil. markers precede the operations.
+	claims  *bucket.Claims
+	markers []bucket.Reservation
 	// lost has the attempts that got no reply.
 	lost []*batchAttempt
 	// abandoned counts the attempts that the server has dropped after their first message.
@@ -124,13 +132,13 @@ type batchWrite struct {
 // since a message can expect the sequence of only one subject.
 func (s *batchWrite) carrier() int { return slices.Index(s.expect, expectAny) }
 
-// lead returns the number of messages before the operations: 1 if no operation can carry the fence check, which then
-// goes on a write to a check key.
+// lead returns the number of messages before the operations. The markers come first. If no operation can carry the
+// fence check, a write to a check key follows them.
 func (s *batchWrite) lead() int {
 	if s.batch.Fence != 0 && len(s.batch.Ops) > 0 && s.carrier() < 0 {
-		return 1
+		return 1 + len(s.markers)
 	}
-	return 0
+	return len(s.markers)
 }
 
 // failsOn2120 reports whether nats-server 2.12.0 would get the batch wrong. That release takes every message of a batch to
@@ -155,11 +163,13 @@ func (b *Bucket) refusedBy2120(op string) error {
 // find out what was stored.
 func (b *Bucket) send(ctx, lookup context.Context, s *batchWrite) (kv.Version, error) {
 	var size int64
+	var first string
 	if s.lead() == 0 {
 		op := &s.batch.Ops[0]
-		size = jsclient.MessageSize(b.opHeader(op), op.Value)
+		size, first = jsclient.MessageSize(b.opHeader(op), op.Value), op.Key
 	}
 	c := b.newCall(s.name, "", size, true)
+	c.useClaims(b, s.claims, first)
 	c.rest = uint64(s.lead() + len(s.batch.Ops) - 1)
 	if match := s.batch.Match; match != nil {
 		c.write.Begins = *match + 1
@@ -238,7 +248,7 @@ func (b *Bucket) checkAtomicPublish(c *jetstream.StreamConfig) error {
 
 // refusedBatch is an error response to a message of a batch.
 type refusedBatch struct {
-	index int  // of the message's operation, or -1 for the leading fence check
+	index int  // of the message's operation, or negative for one before them
 	begun bool // the server had accepted the first message
 	// committed is true if the last message was sent, so that another leader may store the batch.
 	committed bool
@@ -276,6 +286,9 @@ func (b *Bucket) batchRefused(ctx context.Context, s *batchWrite, err error) (bu
 	case jsclient.CodeDuplicateInFlight:
 		return bucket.Passing, err
 	case jsclient.CodeDuplicateInBatch: // an earlier attempt is stored, and Bucket.complete finds its revision
+		if s.call.write.HasClaims { // or a rival is
+			err = bucket.ErrClaimed
+		}
 		return bucket.Lasting, err
 	case jsclient.CodeBatchIncomplete:
 		if !refused.begun {

@@ -84,7 +84,7 @@ func (b *Bucket) publishBatch(ctx, lookup context.Context, s *batchWrite) (last 
 		return 0, err
 	}
 	ctx, err = b.renewFenceRead(ctx) // to start over would send all messages again
-	if err := cmp.Or(err, b.checkInTime(ctx), s.call.checkRepeat()); err != nil {
+	if err := cmp.Or(err, b.checkInTime(ctx), s.call.checkNotLate()); err != nil {
 		return 0, fmt.Errorf("nothing stored: %w", err)
 	}
 	if len(o.msgs) > 1 { // the server has accepted the batch
@@ -158,10 +158,14 @@ func (o *batchAttempt) message(s *batchWrite, number, carrier int) (string, nats
 	n := o.lead + len(o.ops)
 	i := number - 1 - o.lead
 	h, key, value := nats.Header{}, "", proofValue
-	if i < 0 {
+	switch {
+	case number <= len(s.markers):
+		key, h = reservationOf(s.markers[number-1])
+		value = nil
+	case i < 0:
 		key = kv.CheckKey(s.check.key)
 		s.check.set(o.b, h, expectAny)
-	} else {
+	default:
 		op := &o.ops[i]
 		key, value = op.Key, op.Value
 		h = o.b.opHeader(op)
@@ -170,6 +174,9 @@ func (o *batchAttempt) message(s *batchWrite, number, carrier int) (string, nats
 			check = s.check
 		}
 		check.set(o.b, h, s.expect[i])
+		if claim := s.call.claims.Of(key).ID; claim != "" && number > 1 {
+			h[kvstream.HeaderMsgID] = []string{claim}
+		}
 	}
 	if s.forever {
 		h[kvstream.HeaderTTL] = []string{kvstream.TTLNever}

@@ -56,6 +56,9 @@ type call struct {
 	began time.Time
 	// idHeader is the header that carries id, or "" if the messages have none.
 	idHeader, id string
+	// claims may be nil. claimKey is the key of the first message if that carries a claim. See useClaims.
+	claims   *bucket.Claims
+	claimKey string
 	// hasShortID is true for a conditional write to one replica. See addShortID.
 	hasShortID bool
 	// rest is the number of messages after the first.
@@ -154,10 +157,14 @@ func (c *call) repeatsUntil() time.Time {
 	return c.began.Add(c.write.RepeatWithin())
 }
 
-// checkRepeat returns an error if a repeated attempt has had to wait for too long. c may be nil.
-func (c *call) checkRepeat() error {
-	if c != nil && c.lost != nil && time.Now().After(c.repeatsUntil()) {
+// checkNotLate returns an error if an attempt has had to wait for too long. c may be nil.
+func (c *call) checkNotLate() error {
+	switch {
+	case c == nil:
+	case c.lost != nil && time.Now().After(c.repeatsUntil()):
 		return errors.New("it is too late to repeat the write")
+	case c.claims.HaveEnded():
+		return bucket.ErrClaimed
 	}
 	return nil
 }
@@ -178,19 +185,30 @@ func (c *call) prepareRepeat(ctx context.Context, b *Bucket) (context.Context, e
 	if !isSameLog || !refusesCopies {
 		return ctx, kvstream.ErrLeaderChanged
 	}
+	if err := c.renewClaims(ctx); err != nil {
+		return ctx, err
+	}
 	return b.renewFenceRead(ctx)
 }
 
-// identify returns h with the call's ID. It modifies h unless that is nil.
+// identify returns h with the call's ID and its claim. It modifies h unless that is nil.
 func (c *call) identify(h nats.Header) nats.Header {
-	isUseless := c.idHeader == headerCallID && !c.write.OwnKey // no read would look for it
-	if c.idHeader == "" || isUseless {
-		return h
+	claim := c.claim()
+	isUseless := c.idHeader == headerCallID && !c.write.OwnKey && claim == "" // no read would look for it
+	if c.idHeader != "" && !isUseless {
+		h = withHeader(h, c.idHeader, c.id)
 	}
+	if claim != "" {
+		h = withHeader(h, kvstream.HeaderMsgID, claim)
+	}
+	return h
+}
+
+func withHeader(h nats.Header, name, value string) nats.Header {
 	if h == nil {
 		h = nats.Header{}
 	}
-	h[c.idHeader] = []string{c.id}
+	h[name] = []string{value}
 	return h
 }
 
@@ -313,7 +331,7 @@ func (b *Bucket) cancel(ctx context.Context, c *call, earlier int, withID bool) 
 	}
 	var h nats.Header
 	if withID {
-		h = nats.Header{kvstream.HeaderMsgID: {c.id}, headerCancels: {"1"}}
+		h = nats.Header{kvstream.HeaderMsgID: {cmp.Or(c.claim(), c.id)}, headerCancels: {"1"}}
 	}
 	ack, err := b.mark(ctx, earlier, h)
 	switch {
@@ -370,6 +388,9 @@ func refusalOf(err error, check fenceCheck, expect ...uint64) bucket.Refused {
 	r := bucket.Refused{
 		Open: dependsOnLeader(err), Named: namedRevision(err), Duplicate: isDuplicate(err),
 		Expected: check.expect, Creates: check.absent,
+	}
+	if claimed, ok := err.(claimedError); ok {
+		r.Open, r.Duplicate, r.ClaimedAt = true, true, claimed.revision
 	}
 	for _, revision := range expect {
 		if revision != expectAny {

@@ -70,6 +70,7 @@ func (b *Bucket) writeAtTail(
 
 	c := &call{retries: retries{op: name, key: op.Key}, began: time.Now(), write: bucket.Write{OwnKey: true}}
 	c.addShortID(b, jsclient.MessageSize(s.header, s.value))
+	c.useClaims(b, bucket.ClaimsOf(ctx, op), op.Key)
 	c.guard(b, op)
 
 	// A write that does not know the tail keeps its slot during the proof. So a backlog waits for a few proofs.

@@ -1,5 +1,5 @@
 // Package gate decides whether writes may be sent. Single writes, batches, plans, reverts and the commands all pass
-// Gate.Admit, which has the rules in their order. A single write is a batch of one.
+// admission.admit, which has the rules in their order. A single write is a batch of one.
 //
 // The rules go by what a node serves, which costs no request, and read the bucket only before they refuse.
 // docs/adr/writes.md has the reasons.
@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/fold/claims"
+	"github.com/typedfold/fold/internal/fold/unique"
 	"github.com/typedfold/fold/internal/kv/bucket"
 	"github.com/typedfold/fold/internal/kv/bulk"
 	"github.com/typedfold/fold/internal/row/index"
@@ -40,20 +41,43 @@ type Gate struct {
 	Bucket kv.Bucket
 	// Rows is nil for a writer without a node.
 	Rows Rows
+	// Warn, if not nil, is told that a table's unique values are checked only against its recent writes.
+	Warn func(table string, why error)
 }
 
-// Admit applies the rules to operations that are sent together. Each error is a *kv.BatchError, or several of them.
-// After a success, the caller must send ops and end the pass.
+// Send sends admitted operations. It must pass its context to the bucket, and may be called again after an error.
+type Send func(ctx context.Context) (last kv.Version, _ error)
+
+// Write applies the rules to operations that are stored together, and sends them. A refusal is a *kv.BatchError, or
+// several of them. hasMatch is true for a batch that expects the bucket's last revision.
+func (g Gate) Write(ctx context.Context, ops []Op, hasMatch bool, send Send) (last kv.Version, err error) {
+	a := &admission{Gate: g, ops: ops, mayClaim: true}
+	pass, err := a.admit(ctx)
+	if err != nil {
+		return last, err
+	}
+	defer func() { pass.End(last.Seq(), err) }()
+	if a.memo == nil {
+		return send(ctx)
+	}
+	return (&claimant{admission: a, own: pass.claim, hasMatch: hasMatch}).write(ctx, send)
+}
+
+// Admit applies the rules to the operations of a plan. Each error is a *kv.BatchError, or several of them. After a
+// success, the caller must send ops through Parts, and end the pass.
 func (g Gate) Admit(ctx context.Context, ops []Op) (Pass, error) {
-	a := &admission{Gate: g, ops: ops}
+	return (&admission{Gate: g, ops: ops}).admit(ctx)
+}
+
+func (a *admission) admit(ctx context.Context) (Pass, error) {
 	if err := a.checkNode(ctx); err != nil {
 		return Pass{}, err
 	}
 	if err := a.settleDeadlines(ctx); err != nil {
 		return Pass{}, err
 	}
-	if !a.prepareSearches() {
-		return Pass{}, nil
+	if mayHaveRivals, err := a.prepareSearches(ctx); !mayHaveRivals {
+		return Pass{}, err
 	}
 
 	pass := a.claim()
@@ -61,15 +85,12 @@ func (g Gate) Admit(ctx context.Context, ops []Op) (Pass, error) {
 	if err == nil {
 		err = a.checkSpellings(ctx)
 	}
-	if err == nil {
+	if err == nil && a.memo == nil { // otherwise each attempt checks them
 		err = a.checkUnique(ctx, pass.claim)
 	}
 	if err != nil {
 		pass.End(0, err)
 		return Pass{}, err
-	}
-	if a.sawExpired { // or a lookup on this node would find two rows
-		g.Rows.AwaitExpiries(ctx)
 	}
 	return pass, nil
 }
@@ -104,6 +125,11 @@ func (p Pass) End(last uint64, err error) {
 type admission struct {
 	Gate
 	ops []Op
+	// mayClaim is true if the operations are sent at once. memo is nil unless they then have claims.
+	mayClaim bool
+	memo     *unique.Memo
+	// isOpen, if not nil, is true for the keys of further operations, which a plan has yet to send.
+	isOpen func(key string) bool
 
 	// byKey has the position of each operation. What those rows hold now does not count, so swaps work.
 	byKey map[string]int
@@ -118,6 +144,14 @@ type admission struct {
 
 func (a *admission) refuse(i int, err error) error {
 	return &kv.BatchError{Index: i, Key: a.ops[i].Key, Err: err}
+}
+
+// row is Rows.Row.
+func (a *admission) row(key string) Served {
+	if a.Rows == nil {
+		return Served{}
+	}
+	return a.Rows.Row(key)
 }
 
 func (a *admission) checkNode(ctx context.Context) error {
@@ -159,6 +193,18 @@ type Rows interface {
 	// Claim returns claims.Set.Begin, and LogNumber the number of the log that the bucket has now.
 	Claim([]claims.Claim) *claims.Write
 	LogNumber() uint32
+}
+
+// OwnRows are the Rows of a writer's own node.
+type OwnRows interface {
+	Rows
+	// Value returns the message of a row, or nil if the node has none.
+	Value(key string) *kv.Update
+	// Follows reports whether the node has some indexes, and gets all writes under a prefix.
+	Follows(x *index.Table, prefix string) bool
+	// Settled waits for the node to settle head, and returns the revision that it has settled. That is 0 if its rows are
+	// of another log. The wait is brief unless the caller insists. A hook can't wait at all.
+	Settled(ctx context.Context, head kv.LogInfo, insists bool) (_ uint64, canWait bool)
 }
 
 // Served is a row of a node.

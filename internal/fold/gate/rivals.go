@@ -55,6 +55,8 @@ type Rival struct {
 	TwinOf string `json:"twin_of,omitempty"`
 	// Served is zero for a row that was found in the bucket.
 	Served
+	// isConfirmed is true for a row that another node has confirmed, and not named.
+	isConfirmed bool
 }
 
 // Answer is a node's answer to a Query.
@@ -142,31 +144,55 @@ func (q *Query) Matcher() func(row *kv.Update) []Rival {
 }
 
 // prepareSearches fills values and queries. It returns false if no operation can have a rival.
-func (a *admission) prepareSearches() bool {
-	if a.Rows == nil {
-		return false
+func (a *admission) prepareSearches(ctx context.Context) (bool, error) {
+	if a.Rows == nil && !a.mayClaim {
+		return false, nil
 	}
 	for i := range a.ops {
 		op := &a.ops[i]
 		if op.Indexes == nil {
 			continue
 		}
-		q := a.queryOf(op)
-		a.addValues(i, q)
-		if q.twins != nil && mayAddTwin(op) {
+		a.addValues(i)
+		if q := a.queryOf(op); a.Rows != nil && q.twins != nil && mayAddTwin(op) {
 			deletes := op.Kind == kv.BatchDelete
 			q.Spelled = append(q.Spelled, Spelled{op.Key, op.Value, op.Put.ContentType, deletes})
 		}
 	}
 	if len(a.values) == 0 && !slices.ContainsFunc(a.queries, func(q *Query) bool { return len(q.Spelled) > 0 }) {
-		return false
+		return false, nil
 	}
+	a.indexKeys()
 
+	if a.mayClaim && len(a.values) > 0 {
+		var err error
+		if a.memo, err = memoOf(ctx, a.Bucket); err != nil {
+			return false, a.refuse(a.values[0].at, bucket.NotWritten(err))
+		}
+	}
+	if a.memo == nil {
+		a.queryValues()
+	}
+	return a.Rows != nil || a.memo != nil, nil
+}
+
+func (a *admission) indexKeys() {
 	a.byKey = make(map[string]int, len(a.ops))
 	for i := range a.ops {
 		a.byKey[a.ops[i].Key] = i
 	}
-	return true
+}
+
+// queryValues makes the queries ask for the values that are to be checked.
+func (a *admission) queryValues() {
+	for _, q := range a.queries {
+		q.Tuples = nil
+	}
+	for _, v := range a.values {
+		if q := a.queryOf(&a.ops[v.at]); v.isChecked {
+			q.Tuples = append(q.Tuples, []byte(v.Tuple))
+		}
+	}
 }
 
 func (a *admission) queryOf(op *Op) *Query {
@@ -182,13 +208,14 @@ func (a *admission) queryOf(op *Op) *Query {
 
 func (a *admission) isRewritten(key string) bool {
 	_, is := a.byKey[key]
-	return is
+	return is || (a.isOpen != nil && a.isOpen(key))
 }
 
 // findRivals fills twins and holders.
 func (a *admission) findRivals(ctx context.Context) error {
+	a.twins, a.holders = nil, nil
 	for _, q := range a.queries {
-		if len(q.Tuples)+len(q.Spelled) == 0 {
+		if a.Rows == nil || len(q.Tuples)+len(q.Spelled) == 0 {
 			continue
 		}
 		rivals, err := a.Rows.Rivals(ctx, q)
@@ -196,16 +223,20 @@ func (a *admission) findRivals(ctx context.Context) error {
 			i := slices.IndexFunc(a.ops, func(op Op) bool { return op.Indexes == q.Indexes })
 			return a.refuse(i, bucket.NotWritten(fmt.Errorf("look for duplicates: %w", err)))
 		}
-		if len(rivals) > 0 && a.twins == nil {
-			a.twins, a.holders = map[string][]Rival{}, map[string][]Rival{}
-		}
 		for _, r := range rivals {
-			if r.TwinOf != "" {
-				a.twins[r.TwinOf] = append(a.twins[r.TwinOf], r)
-			} else if !a.isRewritten(r.Key) {
-				a.holders[string(r.Tuple)] = append(a.holders[string(r.Tuple)], r)
-			}
+			a.addRival(r)
 		}
 	}
 	return nil
+}
+
+func (a *admission) addRival(r Rival) {
+	if a.twins == nil {
+		a.twins, a.holders = map[string][]Rival{}, map[string][]Rival{}
+	}
+	if r.TwinOf != "" {
+		a.twins[r.TwinOf] = append(a.twins[r.TwinOf], r)
+	} else if !a.isRewritten(r.Key) {
+		a.holders[string(r.Tuple)] = append(a.holders[string(r.Tuple)], r)
+	}
 }

@@ -12,7 +12,8 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// This file refuses a write that gives a row a unique value which, as far as the node knows, another row has.
+// This file refuses a write that gives a row a unique value which another row has. claim.go deals with the
+// writes that are too recent for that.
 
 // ErrDuplicate means that two rows would have one key, or one value in a unique index.
 var ErrDuplicate = errors.New("duplicate")
@@ -55,7 +56,7 @@ func valuesOf(x *index.Table, u *kv.Update) []index.Value {
 }
 
 // addValues adds the unique values of operation i.
-func (a *admission) addValues(i int, q *Query) {
+func (a *admission) addValues(i int) {
 	op := &a.ops[i]
 	if op.Kind == kv.BatchDelete {
 		return
@@ -73,9 +74,6 @@ func (a *admission) addValues(i int, q *Query) {
 		isChecked := !op.AllowsDuplicates && !slices.Contains(had, v) // an existing duplicate stays editable
 		a.values = append(a.values, uniqueValue{Value: v, at: i, isChecked: isChecked})
 		a.takers[v.Tuple]++
-		if isChecked {
-			q.Tuples = append(q.Tuples, []byte(v.Tuple))
-		}
 	}
 }
 
@@ -85,7 +83,7 @@ func (a *admission) claimOf(v *uniqueValue) claims.Claim {
 
 // claim must precede the search for rivals, since the node forgets an earlier claim once its index has the row.
 func (a *admission) claim() Pass {
-	if len(a.values) == 0 {
+	if len(a.values) == 0 || a.Rows == nil {
 		return Pass{}
 	}
 	all := make([]claims.Claim, len(a.values))
@@ -95,61 +93,81 @@ func (a *admission) claim() Pass {
 	return Pass{claim: a.Rows.Claim(all), rows: a.Rows}
 }
 
-func (a *admission) checkUnique(ctx context.Context, claim *claims.Write) error {
+// checkUnique needs holders. own may be nil.
+func (a *admission) checkUnique(ctx context.Context, own *claims.Write) error {
 	for i := range a.values {
 		v := &a.values[i]
 		if !v.isChecked {
 			continue
 		}
-		holder, err := a.holderOf(ctx, v, claim)
-		if err != nil {
-			return a.refuse(v.at, bucket.NotWritten(fmt.Errorf("check the unique index %s: %w", v.Index, err)))
+		holder, err := a.holderOf(ctx, v, own)
+		switch {
+		case errors.Is(err, kv.ErrConflict):
+			return a.refuse(v.at, err)
+		case err != nil:
+			return a.failCheck(v, err)
+		case holder != nil:
+			return a.refuse(v.at, &DuplicateError{Index: v.Index, holder: holder.Key})
 		}
-		if holder != "" {
-			return a.refuse(v.at, &DuplicateError{Index: v.Index, holder: holder})
-		}
+	}
+	if a.sawExpired { // or a lookup on this node would find two rows
+		a.Rows.AwaitExpiries(ctx)
 	}
 	return nil
 }
 
-// holderOf returns another row that has the value, if that is new to its own row. Otherwise it returns "".
-func (a *admission) holderOf(ctx context.Context, v *uniqueValue, claim *claims.Write) (string, error) {
-	claimed, err := claim.Rivals(ctx, a.claimOf(v), a.isRewritten)
-	if err != nil {
-		return "", err
-	}
+func (a *admission) failCheck(v *uniqueValue, err error) error {
+	return a.refuse(v.at, bucket.NotWritten(fmt.Errorf("check the unique index %s: %w", v.Index, err)))
+}
+
+// holderOf returns another row that has the value, if that is new to its own row. Otherwise it returns nil.
+func (a *admission) holderOf(ctx context.Context, v *uniqueValue, own *claims.Write) (*Rival, error) {
 	rivals := slices.Clone(a.holders[v.Tuple])
-	for _, key := range claimed {
-		rivals = append(rivals, Rival{Key: key})
+	if own != nil {
+		claimed, err := own.Rivals(ctx, a.claimOf(v), a.isRewritten)
+		if err != nil {
+			return nil, err
+		}
+		for _, key := range claimed {
+			rivals = append(rivals, Rival{Key: key})
+		}
 	}
 	if len(rivals) == 0 && a.takers[v.Tuple] == 1 {
-		return "", nil
+		return nil, nil
 	}
 
 	op := &a.ops[v.at]
 	if isHarmless, err := a.addsNoDuplicate(ctx, op, v); isHarmless || err != nil {
-		return "", err
+		return nil, err
 	}
 	if a.takers[v.Tuple] > 1 {
 		isTaker := func(other uniqueValue) bool { return other.Tuple == v.Tuple && other.at != v.at }
-		return a.ops[a.values[slices.IndexFunc(a.values, isTaker)].at].Key, nil
+		return &Rival{Key: a.ops[a.values[slices.IndexFunc(a.values, isTaker)].at].Key}, nil
 	}
-	for _, rival := range rivals {
+	return a.firstHolder(ctx, op.Indexes, v.Tuple, rivals)
+}
+
+// firstHolder returns the first of some rivals that still has a value, or nil.
+func (a *admission) firstHolder(ctx context.Context, x *index.Table, tuple string, rivals []Rival) (*Rival, error) {
+	for i, rival := range rivals {
+		if rival.isConfirmed {
+			return &rivals[i], nil
+		}
 		h, err := a.holdingOf(ctx, rival.Key, rival.Served)
 		if err != nil {
-			return "", err
+			return nil, err
 		}
-		if h.isServed || slices.Contains(valuesOf(op.Indexes, h.last), v.Value) {
-			return rival.Key, nil
+		if h.isServed || slices.ContainsFunc(valuesOf(x, h.last), func(v index.Value) bool { return v.Tuple == tuple }) {
+			return &rivals[i], nil
 		}
 	}
-	return "", nil
+	return nil, nil
 }
 
 // addsNoDuplicate reports whether the row of op has the value already, or the bucket will refuse op anyway. Its caller
-// then expects a conflict.
+// then expects a conflict. The row may be gone when a create arrives, so for that it returns the conflict itself.
 func (a *admission) addsNoDuplicate(ctx context.Context, op *Op, v *uniqueValue) (bool, error) {
-	row := a.Rows.Row(op.Key)
+	row := a.row(op.Key)
 	own, err := a.holdingOf(ctx, op.Key, row)
 	if err != nil {
 		return false, err
@@ -175,10 +193,12 @@ func (a *admission) addsNoDuplicate(ctx context.Context, op *Op, v *uniqueValue)
 	}
 	switch {
 	case op.IsPlanned:
-	case op.Kind == kv.BatchCreate:
-		return exists && op.Table.Schema.Owner == nil, nil // a session may create its own row again
-	case op.Kind == kv.BatchUpdate:
-		return (exists || !op.At.IsUnknown()) && op.At != version, nil
+	case op.Kind == kv.BatchCreate && exists && op.Table.Schema.Owner == nil: // a session may create its own row again
+		return true, &kv.ExistsError{Key: op.Key, Current: version}
+	case op.Kind == kv.BatchUpdate && op.At.IsUnknown() && exists:
+		return true, &kv.ConflictError{Key: op.Key, Current: version}
+	case op.Kind == kv.BatchUpdate && !op.At.IsUnknown():
+		return op.At != version, nil
 	}
 	return false, nil
 }

@@ -17,7 +17,10 @@ import (
 
 // Write carries the plan out. A step whose key was written meanwhile becomes RevertLater. After an error, the steps that
 // have no revision may or may not be written. progress is called by one goroutine at a time.
-func (p *Plan) Write(ctx context.Context, b kv.Bucket, fenced plan.Fenced, progress func(written int)) error {
+// parts may be nil.
+func (p *Plan) Write(
+	ctx context.Context, b kv.Bucket, fenced plan.Fenced, parts *gate.Parts, progress func(written int),
+) error {
 	log, err := b.Info(ctx)
 	if err != nil {
 		return err
@@ -47,7 +50,7 @@ func (p *Plan) Write(ctx context.Context, b kv.Bucket, fenced plan.Fenced, progr
 		}
 		round.Atomic = false
 		r, err := round.Write(ctx, plan.WriteOptions{
-			Fenced: fenced, SkipConflicts: true,
+			Fenced: fenced, Parts: parts, SkipConflicts: true,
 			EqualConflicts: true, // or else the next round could delete another writer's row
 			Progress:       func(done, _ int) { progress(min(written+done, len(steps))) },
 		})

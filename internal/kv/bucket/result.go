@@ -46,14 +46,19 @@ type Refused struct {
 	Creates  bool
 	// Named is the key's revision according to the leader, or 0.
 	Named uint64
-	// Duplicate is true if the leader has recognized the ID of an earlier attempt.
+	// Duplicate is true if the leader has recognized the ID of an earlier attempt, or a claim. ClaimedAt is the
+	// revision of the message with that claim, or 0.
 	Duplicate bool
+	ClaimedAt uint64
 }
 
 func (r Refused) applyTo(w *Write, now time.Duration) {
 	if r.Open {
 		w.attempts, w.proof = w.attempts.after(r, w.remembersID(now) && !w.lost), proof{}
 		w.expect, w.refused = r.Expected, now
+		if w.remembersID(now) {
+			w.proof.original = r.ClaimedAt
+		}
 	}
 	// After the rival's commit, a second attempt gets proof 1 for free. But on a hot key it meets the next rival, and
 	// the write would run out of attempts without learning that it has lost.
@@ -144,7 +149,7 @@ type RevisionRead struct {
 
 func (r RevisionRead) applyTo(w *Write, _ time.Duration) {
 	revision := w.Begins
-	if w.proof.original != 0 { // another message with the ID can only be one of the write's markers
+	if w.proof.original != 0 { // another message with the ID is one of the write's markers, or a rival's
 		revision, w.proof.original = w.proof.original, 0
 	} else {
 		w.proof.displaced = r.Other
@@ -182,7 +187,7 @@ func (r Marked) applyTo(w *Write, now time.Duration) {
 	isFirst := p.markers == 0
 	p.markers, p.marked = min(p.markers+1, 2), !r.Again
 	switch {
-	case r.Duplicate && isFirst:
+	case r.Duplicate && isFirst && !w.HasClaims:
 		w.stored = r.Revision
 	case r.Duplicate && w.remembersID(now):
 		p.original = r.Revision

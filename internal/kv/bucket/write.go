@@ -30,6 +30,8 @@ import "time"
 //
 // While a replica is down, proof 2 never holds, and under contention neither do 3 and 5. A lost race then needs proof
 // 4, or proof 6 if the server can't deduplicate. Without both, the outcome is unknown.
+//
+// The ID may be a claim, which rivals send too. A message with it then proves nothing until a read shows whose it is.
 
 // Write is the state of one write across its attempts. Set the exported fields, and call [Write.Step] with nil.
 type Write struct {
@@ -39,6 +41,8 @@ type Write struct {
 	Begins uint64
 	// Window is how long the leader recognizes the write's ID in another message, or 0 if it does not.
 	Window time.Duration
+	// HasClaims is true if a duplicate ID may be a rival's.
+	HasClaims bool
 	// Guarded limits retries after a lost reply: for this long, the compare-and-swap rejects a duplicate.
 	// Zero disables those retries.
 	Guarded time.Duration
@@ -174,16 +178,16 @@ func (w *Write) Step(last Result, now time.Duration) Action {
 // seekProof returns the request for the next proof that is worth trying.
 func (w *Write) seekProof(now time.Duration) Action {
 	p := &w.proof
-	// After a duplicate, one leader has accepted an attempt, so it does not help that there was no other leader.
-	soleLeaderSuffices := !w.attempts.duplicate
+	// After a duplicate of its own ID, one leader has accepted an attempt, so it does not help that there was no other.
+	soleLeaderSuffices := !w.attempts.duplicate || w.HasClaims
 	// A batch with a Match has one possible place. A marker would make the Match of every other writer fail.
 	hasKnownPlace := w.Begins != 0 && w.Window > 0
 	markerHelps := w.remembersID(now) || w.attempts.duplicate || p.hasTenure
 	switch {
-	case p.original != 0:
-		return Action{Verb: ReadRevision, Revision: p.original}
 	case !p.readInfo && soleLeaderSuffices:
 		return Action{Verb: ReadInfo, From: w.began, To: w.refused}
+	case p.original != 0:
+		return Action{Verb: ReadRevision, Revision: p.original}
 	case !p.readKey && w.OwnKey:
 		return Action{Verb: ReadKey, ForProof: true}
 	case !p.readBegins && hasKnownPlace:

@@ -9,6 +9,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/typedfold/fold/internal/nats/natsperm"
+	"github.com/typedfold/fold/internal/nats/peerask"
 )
 
 const (
@@ -44,13 +45,8 @@ func (r reply) failing() bool { return r.text == failingText }
 // group returns the group of the exporters with a doubt.
 func group(doubt uint64) string { return strconv.FormatUint(doubt, 10) }
 
-// subjectOf names the log, since the nodes of a mirror or of a former log have no use for each other's artifacts.
-func subjectOf(bucket, series string, log int64, group string) string {
-	return fmt.Sprintf("%s%s_%d_%s", natsperm.ExportAsk(bucket), series, log, group)
-}
-
 func (a *Artifacts) subject(s *series, log int64, group string) string {
-	return subjectOf(a.Bucket, s.key, log, group)
+	return peerask.Subject(a.Bucket, s.key, log, group)
 }
 
 // ask asks one exporter of a group to replace the artifact with the name.
@@ -59,7 +55,7 @@ func (a *Artifacts) ask(ctx context.Context, s *series, log int64, group, name s
 		Subject: a.subject(s, log, group), Reply: natsperm.ExportReply(a.Bucket) + rand.Text(),
 		Header: nats.Header{placeHeader: {a.place()}}, Data: []byte(name),
 	}
-	_, err = request(ctx, a.JS.Conn(), msg, replyTimeout, func(m *nats.Msg) bool {
+	_, err = peerask.Request(ctx, a.JS.Conn(), msg, replyTimeout, func(m *nats.Msg) bool {
 		r = reply{came: true, text: string(m.Data)}
 		return true
 	})

@@ -15,6 +15,7 @@ import (
 	"github.com/typedfold/fold/internal/follow/machine"
 	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/nats/natsperm"
+	"github.com/typedfold/fold/internal/nats/peerask"
 	"github.com/typedfold/fold/internal/store/capability"
 	"github.com/typedfold/fold/internal/sys/task"
 )
@@ -131,11 +132,11 @@ func (n *node) holderReply(log string) (reply string, ok bool) {
 // ask gets no reply.
 func askHolders(ctx context.Context, nc *nats.Conn, bucket string, domains Domains, log int64) (reply string, ok bool) {
 	natsperm.Expect(nc, natsperm.HolderAsk(bucket), natsperm.HolderReply(bucket))
-	end, _ := request(ctx, nc, holderQuestion(bucket, domains, log), replyTimeout, func(m *nats.Msg) bool {
+	end, _ := peerask.Request(ctx, nc, holderQuestion(bucket, domains, log), replyTimeout, func(m *nats.Msg) bool {
 		reply = string(m.Data)
 		return true
 	})
-	return reply, end == answered
+	return reply, end == peerask.Answered
 }
 
 func holderQuestion(bucket string, domains Domains, log int64) *nats.Msg {
@@ -168,7 +169,7 @@ func AskStanding(ctx context.Context, js jetstream.JetStream, bucket string, log
 	asking, stop := context.WithCancel(ctx)
 	defer stop()
 	began := time.Now()
-	_, _ = request(asking, js.Conn(), msg, commandPatience, func(m *nats.Msg) bool {
+	_, _ = peerask.Request(asking, js.Conn(), msg, commandPatience, func(m *nats.Msg) bool {
 		time.AfterFunc(writerWindow+time.Since(began), stop) // a distant node takes about as long again
 		s.KeepsEvicted = s.KeepsEvicted || string(m.Data) == keepsEvicted
 		s.IsLost = string(m.Data) == holdsLost

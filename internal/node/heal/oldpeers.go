@@ -9,6 +9,7 @@ import (
 
 	"github.com/typedfold/fold/internal/follow/follower"
 	"github.com/typedfold/fold/internal/follow/kept"
+	"github.com/typedfold/fold/internal/nats/peerask"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -50,7 +51,7 @@ func (x *filler) findOldPeers(ctx context.Context, a *follower.Attempt, orAny bo
 			offer := &kept.Offer{Prefixes: x.scope, Missed: kept.Missed{}.Lose(0, a.AsOf)}
 			isEmpty := func(g oldGroup) bool { return g.services == 0 }
 			doubtful = append(doubtful, source{Offer: offer, old: slices.DeleteFunc(oldPeers{complete, all}, isEmpty)})
-		case end == silence && doubtful == nil:
+		case end == peerask.Silence && doubtful == nil:
 			return nil, errSilence
 		}
 	}
@@ -58,9 +59,9 @@ func (x *filler) findOldPeers(ctx context.Context, a *follower.Attempt, orAny bo
 }
 
 // findOldGroup counts the services in a group.
-func (x *filler) findOldGroup(ctx context.Context, series, group string) (oldGroup, ending, error) {
+func (x *filler) findOldGroup(ctx context.Context, series, group string) (oldGroup, peerask.Ending, error) {
 	g := oldGroup{
-		nc: x.JS.Conn(), bucket: x.Bucket, subject: subjectOf(x.Bucket, series, x.f.LogCreated(), group),
+		nc: x.JS.Conn(), bucket: x.Bucket, subject: peerask.Subject(x.Bucket, series, x.f.LogCreated(), group),
 		tables: x.keptPatterns(),
 	}
 	answers, end, err := g.ask(ctx, &kept.Question{Keys: []string{x.scope[0] + "-"}})
@@ -69,7 +70,7 @@ func (x *filler) findOldGroup(ctx context.Context, series, group string) (oldGro
 }
 
 // ask returns the answers of all services, without the refusals.
-func (o oldGroup) ask(ctx context.Context, q *kept.Question) (answers []kept.Answer, _ ending, _ error) {
+func (o oldGroup) ask(ctx context.Context, q *kept.Question) (answers []kept.Answer, _ peerask.Ending, _ error) {
 	asked := rowQuestion(o.nc, o.bucket, o.subject, q, o.tables)
 	if o.services == 0 {
 		asked.window = offerWindow

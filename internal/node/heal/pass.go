@@ -12,6 +12,7 @@ import (
 	"github.com/typedfold/fold/internal/follow/follower"
 	"github.com/typedfold/fold/internal/follow/kept"
 	"github.com/typedfold/fold/internal/kv/eviction"
+	"github.com/typedfold/fold/internal/nats/peerask"
 	share "github.com/typedfold/fold/internal/store/progress"
 	"github.com/typedfold/fold/internal/sys/task"
 	"github.com/typedfold/fold/runtime/kv"
@@ -155,9 +156,9 @@ func (x *filler) findSources(
 
 	ask := func() {
 		var offers []*kept.Offer
-		var end ending
+		var end peerask.Ending
 		offers, end, err = x.peers().offers(ctx, offerQuestion{Prefixes: x.scope, AsOf: a.AsOf}, isBest)
-		if end == silence && err == nil {
+		if end == peerask.Silence && err == nil {
 			err = errSilence
 		}
 		for _, o := range offers {

@@ -11,71 +11,14 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/nats/natsperm"
+	"github.com/typedfold/fold/internal/nats/peerask"
 )
 
-// This file sends requests to other nodes, and answers of any size.
+// This file sends questions to other nodes, and answers of any size.
 
 // replyTimeout is how long a peer has to reply. The server replies at once if there is none.
 const replyTimeout = 2 * time.Second
-
-// ending says how a request has ended without an error.
-type ending uint8
-
-const (
-	answered ending = iota
-	// nobody listens. silence means that somebody does, who may be a peer that hangs, or only a tool.
-	nobody
-	silence
-)
-
-// request sends a message, and passes the replies to take until that returns true, or until the next one takes longer
-// than patience. It avoids SubscribeSync, which allocates half a megabyte.
-func request(
-	ctx context.Context, nc *nats.Conn, msg *nats.Msg, patience time.Duration, take func(*nats.Msg) (last bool),
-) (ending, error) {
-	permitted, stop := natsperm.Watch(ctx, nc, msg.Subject, msg.Reply)
-	defer stop()
-	replies, ended, closed := make(chan *nats.Msg), make(chan struct{}), make(chan struct{})
-	defer close(ended)
-
-	sub, err := nc.Subscribe(msg.Reply, func(m *nats.Msg) {
-		select {
-		case replies <- m:
-		case <-ended:
-		}
-	})
-	if err != nil {
-		return silence, err
-	}
-	defer func() { _ = sub.Unsubscribe() }()
-	sub.SetClosedHandler(func(string) { close(closed) })
-	if err := nc.PublishMsg(msg); err != nil {
-		return silence, err
-	}
-
-	for {
-		select {
-		case m := <-replies:
-			if code, _ := jsapi.Status(m); code == jsapi.StatusNoResponders {
-				return nobody, ctx.Err()
-			}
-			if take(m) {
-				return answered, nil
-			}
-		case <-closed:
-			return silence, nats.ErrConnectionClosed
-		case <-permitted.Done():
-			return silence, natsperm.Cause(permitted, permitted.Err())
-		case <-time.After(patience):
-			if !nc.IsConnected() {
-				return silence, context.DeadlineExceeded
-			}
-			return silence, nil
-		}
-	}
-}
 
 const (
 	// An answer is sent in parts, since one value may be as large as a message. senderHeader tells the parts of
@@ -112,7 +55,7 @@ type question struct {
 var errPartLost = errors.New("a part of the answer was lost")
 
 // ask passes each node's answer to take, until that returns true. It returns answered if there was any.
-func (q question) ask(ctx context.Context, take func(text []byte) (last bool)) (ending, error) {
+func (q question) ask(ctx context.Context, take func(text []byte) (last bool)) (peerask.Ending, error) {
 	asking, endWindow := context.WithCancel(ctx)
 	defer endWindow()
 
@@ -122,7 +65,7 @@ func (q question) ask(ctx context.Context, take func(text []byte) (last bool)) (
 	msg := &nats.Msg{
 		Subject: q.subject, Reply: natsperm.ExportReply(q.bucket) + rand.Text(), Header: q.header, Data: q.text,
 	}
-	end, err := request(asking, q.nc, msg, q.patience, func(m *nats.Msg) bool {
+	end, err := peerask.Request(asking, q.nc, msg, q.patience, func(m *nats.Msg) bool {
 		sender, number := m.Header.Get(senderHeader), m.Header.Get(partHeader)
 		if number != "" && number != strconv.Itoa(len(parts[sender])) {
 			lost = fmt.Errorf("%w: part %s follows %d others", errPartLost, number, len(parts[sender]))
@@ -143,9 +86,9 @@ func (q question) ask(ctx context.Context, take func(text []byte) (last bool)) (
 	})
 	switch {
 	case lost != nil:
-		return silence, lost
+		return peerask.Silence, lost
 	case came && ctx.Err() == nil:
-		return answered, nil
+		return peerask.Answered, nil
 	}
 	return end, err
 }

@@ -14,12 +14,14 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/typedfold/fold/internal/fold/gate"
+	"github.com/typedfold/fold/internal/fold/unique"
 	"github.com/typedfold/fold/internal/follow/condition"
 	"github.com/typedfold/fold/internal/nats/natsperm"
+	"github.com/typedfold/fold/internal/nats/peerask"
 	"github.com/typedfold/fold/internal/sys/task"
 )
 
-// This file lets a command look up a running node's indexes, instead of listing a table. The question travels on the
+// This file lets a command, or a writer that lacks a table, look up a running node's indexes, instead of listing a table. The question travels on the
 // subjects of rows.go, so whoever may ask can read all rows anyway.
 //
 // The subject names the table's indexes, so that only a node with the same ones gets the question. A node whose bucket
@@ -87,7 +89,10 @@ func (s *rivalsServer) listen(context.Context) (task.Next, error) {
 	tables := map[string]gate.IndexedTable{}
 	for _, t := range gate.Indexed(s.fold) {
 		if isFit && listens {
-			tables[subjectOf(s.Bucket, s.Bucket, log, rivalsGroup(t.Identity))] = t
+			tables[peerask.Subject(s.Bucket, s.Bucket, log, rivalsGroup(t.Identity))] = t
+		}
+		if isFit && listens && !isLost && t.Taken != nil {
+			tables[peerask.Subject(s.Bucket, s.Bucket, log, unique.TakenGroup(t.Identity))] = t
 		}
 	}
 	s.join(tables, isLost)
@@ -117,6 +122,11 @@ func (s *rivalsServer) handle(m *nats.Msg) {
 
 	ctx, cancel := context.WithTimeout(context.Background(), commandPatience*3/4)
 	defer cancel()
+	if strings.HasSuffix(m.Subject, unique.TakenGroup(t.Identity)) {
+		answerTaken(ctx, t, m)
+		return
+	}
+
 	var q rivalsQuestion
 	var answer gate.Answer
 	err := json.Unmarshal(m.Data, &q)
@@ -131,4 +141,15 @@ func (s *rivalsServer) handle(m *nats.Msg) {
 	}
 	text, _ := json.Marshal(answer) // none of its types can fail
 	sendAnswer(s.JS.Conn(), m.Reply, text)
+}
+
+// answerTaken answers a writer that lacks the table. The answer is smaller than the question, so it needs no parts.
+func answerTaken(ctx context.Context, t gate.IndexedTable, m *nats.Msg) {
+	var q unique.Question
+	var answer unique.Answer
+	if json.Unmarshal(m.Data, &q) == nil {
+		answer, _ = t.Taken(ctx, &q) // it is empty after a failure
+	}
+	text, _ := json.Marshal(answer) // none of its types can fail
+	_ = m.Respond(text)             // the writer does without it
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/typedfold/fold/internal/follow/kept"
 	"github.com/typedfold/fold/internal/nats/natsperm"
+	"github.com/typedfold/fold/internal/nats/peerask"
 	"github.com/typedfold/fold/runtime/artifact/transport"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -61,7 +62,7 @@ func AskNodes(nc *nats.Conn, log kv.LogInfo, tables []string) kept.Ask {
 		for _, group := range []string{rowsOfComplete, rowsOfAny, rowsOfScopes} {
 			var answer kept.Answer
 			var malformed error
-			subject := subjectOf(log.Bucket, log.Bucket, transport.End(log).Log, group)
+			subject := peerask.Subject(log.Bucket, log.Bucket, transport.End(log).Log, group)
 			asked := rowQuestion(nc, log.Bucket, subject, q, tables)
 			asked.patience = patience
 			end, err := asked.ask(ctx, func(text []byte) bool {
@@ -73,11 +74,11 @@ func AskNodes(nc *nats.Conn, log kv.LogInfo, tables []string) kept.Ask {
 				return kept.Answer{}, ctx.Err()
 			case err != nil, malformed != nil:
 				return kept.Answer{}, fmt.Errorf("%w: %w", kept.ErrNoAnswer, cmp.Or(err, malformed))
-			case end == answered && answer.Error == "":
+			case end == peerask.Answered && answer.Error == "":
 				return answer, nil
-			case end == answered:
+			case end == peerask.Answered:
 				failure = fmt.Errorf("%w: %s", kept.ErrNoAnswer, answer.Error)
-			case end == silence:
+			case end == peerask.Silence:
 				patience = laterPatience
 			}
 		}
@@ -122,13 +123,13 @@ type Peers struct {
 
 func (p Peers) question(group string, q any) question {
 	text, _ := json.Marshal(q) // none of its types can fail
-	return question{nc: p.Conn, bucket: p.Bucket, subject: subjectOf(p.Bucket, p.Bucket, p.Log, group), text: text}
+	return question{nc: p.Conn, bucket: p.Bucket, subject: peerask.Subject(p.Bucket, p.Bucket, p.Log, group), text: text}
 }
 
 // offers returns the offers of the nodes that have some keys in their scope. It stops at one that is the best possible.
 func (p Peers) offers(
 	ctx context.Context, q offerQuestion, isBest func(*kept.Offer) bool,
-) (all []*kept.Offer, _ ending, _ error) {
+) (all []*kept.Offer, _ peerask.Ending, _ error) {
 	if len(chunksOf(q.Prefixes)) > 1 {
 		q.Prefixes = []string{commonPrefix(q.Prefixes)}
 	}
@@ -176,7 +177,7 @@ func (p Peers) page(ctx context.Context, peer string, q *kept.PageQuestion) (pag
 	switch {
 	case err != nil, malformed != nil:
 		return nil, cmp.Or(err, malformed)
-	case end != answered:
+	case end != peerask.Answered:
 		return nil, errPeerGone
 	case page.Error != "":
 		return nil, errors.New(page.Error)

@@ -17,6 +17,7 @@ import (
 
 	"github.com/typedfold/fold/internal/follow/kept"
 	"github.com/typedfold/fold/internal/nats/natsperm"
+	"github.com/typedfold/fold/internal/nats/peerask"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
@@ -133,7 +134,7 @@ func (s *supplier) join(g groups) {
 }
 
 func (s *supplier) subject(series string, log int64, group string) string {
-	return subjectOf(s.bucket, series, log, group)
+	return peerask.Subject(s.bucket, series, log, group)
 }
 
 // isDenied reports whether the user may not join the groups.

@@ -1,0 +1,330 @@
+package gate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/typedfold/fold/internal/fold/claims"
+	"github.com/typedfold/fold/internal/fold/unique"
+	"github.com/typedfold/fold/internal/kv/bucket"
+	"github.com/typedfold/fold/internal/kv/bulk"
+	"github.com/typedfold/fold/internal/row/index"
+	"github.com/typedfold/fold/internal/sys/backoff"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// This file sends a write so that no other one can give its unique values to another row. For each value, the write
+// either expects a revision at which its row has that value, or has checked it and has a claim of package unique.
+
+const (
+	// claimPatience limits the time for which a write begins again.
+	claimPatience = 30 * time.Second
+	// A put that has missed its row's revision busyMisses times asks for a share.
+	busyMisses = 2
+	// shortFlight is the least time that a write gets to be sent in, whatever the bucket's duplicate window is.
+	shortFlight = time.Second
+)
+
+// memoOf returns nil if the bucket that stores the writes can't have claims.
+func memoOf(ctx context.Context, b kv.Bucket) (*unique.Memo, error) {
+	origin, err := bulk.OriginOf(ctx, b)
+	if nats, ok := origin.(bulk.Bucket); ok && err == nil {
+		if log, ok := nats.Bulk().(bucket.ClaimLog); ok {
+			return unique.MemoOf(log, origin.Name()), nil
+		}
+	}
+	return nil, err
+}
+
+// claimant makes the attempts of one write, or of one part of a plan.
+type claimant struct {
+	*admission
+	own      *claims.Write // may be nil
+	hasMatch bool
+	// checked is nil unless the caller has checked the values itself.
+	checked *checked
+	// next, if not nil, returns the operations for another attempt, since some of a part may be stored.
+	next func() *admission
+
+	isContested bool
+	// reread has the rows whose revision a put has missed, and misses counts how often.
+	reread map[string]unique.Row
+	misses map[string]int
+	// late counts the attempts that have outlasted their claims. slack is how long the next one may do so.
+	late  int
+	slack time.Duration
+
+	// These are of the last attempt. keeps has bucket.Claim.Keeps, and shared the keys that rely on an earlier share.
+	wants       []unique.Want
+	keeps       map[string]uint64
+	shared      []string
+	sharedUntil time.Time
+}
+
+// write sends the operations until they are stored or refused.
+func (c *claimant) write(ctx context.Context, send Send) (last kv.Version, err error) {
+	began := time.Now()
+	for attempt := 0; ; attempt++ {
+		attemptAt := time.Now()
+		c.sortValues()
+		claims, err := c.claim(ctx)
+		if err == nil {
+			last, err = send(bucket.WithClaims(ctx, claims))
+		}
+
+		switch {
+		case err == nil:
+			c.noteWritten(last.Seq())
+			return last, nil
+		case errors.Is(err, kv.ErrOutcomeUnknown):
+			return last, err
+		case claims != nil && len(claims.Rows) > 0 && c.mayPassWithout(ctx, err):
+			return send(ctx)
+		case time.Since(began) > claimPatience:
+			return last, err
+		case errors.Is(err, bucket.ErrRowChanged):
+			err = c.readAgain(ctx)
+		case errors.Is(err, bucket.ErrClaimed):
+			err = c.prepareContest(ctx, attempt, claims, time.Since(attemptAt))
+		default:
+			return last, err
+		}
+		if err == nil {
+			c.memo, err = c.currentMemo(ctx)
+		}
+		if err != nil {
+			return last, c.failCheck(&c.values[0], err)
+		}
+		if c.next != nil {
+			c.admission = c.next()
+		}
+	}
+}
+
+// currentMemo returns the memo for another attempt, which is a new one after a reconnect.
+func (c *claimant) currentMemo(ctx context.Context) (*unique.Memo, error) {
+	memo, err := memoOf(ctx, c.Bucket)
+	if memo == nil {
+		return c.memo, err
+	}
+	return memo, nil
+}
+
+// mayPassWithout reports whether a write may have failed only for the size of its claims, or for a condition that a
+// fenced bucket without batches can't check.
+func (c *claimant) mayPassWithout(ctx context.Context, err error) bool {
+	origin, _ := bulk.OriginOf(ctx, c.Bucket) // the write has just found it
+	nats, ok := origin.(bulk.Bucket)
+	isFull := ok && (nats.Bulk().IsFull(err) || nats.Bulk().IsAccountFull(err))
+	hasMarkersInside := c.hasMatch && errors.As(err, new(*kv.BatchSizeError))
+	isUnsupported := len(c.keeps) > 0 && errors.As(err, new(*kv.UnsupportedError))
+	return isFull || hasMarkersInside || isUnsupported || errors.Is(err, bucket.ErrTooLarge)
+}
+
+// prepareContest follows an attempt whose claims have failed. Those are nil if it was not sent.
+func (c *claimant) prepareContest(ctx context.Context, attempt int, claims *bucket.Claims, took time.Duration) error {
+	wasContested := c.isContested
+	c.isContested = true
+	if claims.HaveEnded() {
+		// After an outage the next attempt is in time. On a slow link none is, and a late write is better than none.
+		if c.late++; c.late >= 2 {
+			c.slack = 2 * took
+		}
+		return nil
+	}
+	if !wasContested {
+		return nil
+	}
+	return backoff.Sleep(ctx, backoff.Shorten(backoff.Double(time.Millisecond, attempt, 100*time.Millisecond)))
+}
+
+// sortValues decides how each value is protected.
+func (c *claimant) sortValues() {
+	c.wants, c.keeps, c.shared, c.sharedUntil = nil, nil, nil, time.Time{}
+	var old unique.Row
+	for i := range c.values {
+		v := &c.values[i]
+		op := &c.ops[v.at]
+		if v.isChecked = false; op.AllowsDuplicates {
+			continue
+		}
+		if i == 0 || c.values[i-1].at != v.at {
+			old = c.replaced(op)
+		}
+
+		isKept := slices.Contains(old.Values, v.Value)
+		if isKept && op.Kind != kv.BatchPut {
+			continue
+		}
+		until, wasBusy := c.memo.Share(op.Key, v.Tuple)
+		isBusy := (wasBusy || c.misses[op.Key] >= busyMisses) && !c.hasMatch
+		switch {
+		case !until.IsZero() && c.takers[v.Tuple] == 1:
+			if c.shared = append(c.shared, op.Key); c.sharedUntil.IsZero() || until.Before(c.sharedUntil) {
+				c.sharedUntil = until
+			}
+		case isKept && !isBusy:
+			if c.keeps == nil {
+				c.keeps = map[string]uint64{}
+			}
+			c.keeps[op.Key] = old.Revision
+		default:
+			v.isChecked = true
+			c.wants = append(c.wants, unique.Want{Key: op.Key, Tuple: v.Tuple, AsShare: isKept})
+		}
+	}
+}
+
+// replaced returns the row that op replaces, as far as that is known without a request.
+func (c *claimant) replaced(op *Op) (row unique.Row) {
+	if op.Kind == kv.BatchCreate {
+		return row
+	}
+	if reread, ok := c.reread[op.Key]; ok {
+		return reread
+	}
+
+	old := op.Old
+	if own, ok := c.Rows.(OwnRows); ok && old == nil {
+		old = own.Value(op.Key)
+	}
+	if old != nil {
+		row = unique.Row{Revision: old.Version.Seq(), Values: valuesOf(op.Indexes, old)}
+	} else if !c.follows(op.Indexes, op.Key) {
+		row = c.memo.Table(op.Indexes, op.Table.Schema).Written(op.Key)
+	}
+	if op.Kind == kv.BatchUpdate && !op.IsPlanned && op.At.Seq() != row.Revision {
+		return unique.Row{}
+	}
+	return row
+}
+
+// follows is OwnRows.Follows, or false for a writer without a node.
+func (a *admission) follows(x *index.Table, prefix string) bool {
+	own, ok := a.Rows.(OwnRows)
+	return ok && own.Follows(x, prefix)
+}
+
+// noteWritten remembers the rows that no node of this process will have. last is the revision of the last operation.
+func (c *claimant) noteWritten(last uint64) {
+	if len(c.ops) != 1 || c.next != nil {
+		return
+	}
+	if op := &c.ops[0]; op.Table.Schema.Owner == nil && !c.follows(op.Indexes, op.Key) { // a session may leave a write out
+		row := unique.Row{Revision: last}
+		for _, v := range c.values {
+			row.Values = append(row.Values, v.Value)
+		}
+		c.memo.Table(op.Indexes, op.Table.Schema).NoteWritten(op.Key, row)
+	}
+}
+
+// readAgain reads the rows whose revisions the last attempt has expected.
+func (c *claimant) readAgain(ctx context.Context) error {
+	keys := slices.Collect(maps.Keys(c.keeps))
+	rows := make([]unique.Row, len(keys))
+	reads, ctx := errgroup.WithContext(ctx)
+	reads.SetLimit(oldReads)
+	for i, key := range keys {
+		reads.Go(func() error {
+			last, err := c.lastMessage(ctx, key)
+			if err == nil {
+				rows[i] = unique.Row{Revision: last.Version.Seq(), Values: valuesOf(c.ops[c.byKey[key]].Indexes, last)}
+			}
+			return err
+		})
+	}
+	if err := reads.Wait(); err != nil {
+		return err
+	}
+
+	if c.reread == nil {
+		c.reread, c.misses = map[string]unique.Row{}, map[string]int{}
+	}
+	for i, key := range keys {
+		if c.reread[key] = rows[i]; rows[i].Revision != c.keeps[key] {
+			c.misses[key]++
+		}
+		if c.checked != nil { // the caller has not checked a value that the row had
+			c.checked.upTo = min(c.checked.upTo, c.keeps[key])
+		}
+	}
+	return nil
+}
+
+// claim checks the values that sortValues has selected, and returns the claims, which are nil if it needs none.
+func (c *claimant) claim(ctx context.Context) (*bucket.Claims, error) {
+	if len(c.wants)+len(c.keeps)+len(c.shared) == 0 {
+		return nil, nil
+	}
+	claims := &bucket.Claims{Rows: map[string]bucket.Claim{}}
+	if len(c.wants) > 0 {
+		var err error
+		if claims, err = c.claimWanted(ctx); err != nil {
+			return nil, err
+		}
+	}
+
+	for _, key := range c.shared {
+		claims.Rows[key] = claims.Of(key)
+	}
+	for key, revision := range c.keeps {
+		claims.Rows[key] = bucket.Claim{ID: claims.Of(key).ID, Keeps: revision}
+	}
+	if len(c.shared) > 0 && (claims.Until.IsZero() || c.sharedUntil.Before(claims.Until)) {
+		claims.Until = c.sharedUntil
+	}
+	if !claims.Until.IsZero() {
+		claims.Until = claims.Until.Add(max(c.slack, shortFlight-c.memo.Epochs().Flight(), 0))
+	}
+	return claims, nil
+}
+
+func (c *claimant) claimWanted(ctx context.Context) (*bucket.Claims, error) {
+	first := &c.values[slices.IndexFunc(c.values, func(v uniqueValue) bool { return v.isChecked })]
+	attempt, err := c.memo.Begin(ctx, c.wants, unique.Options{IsContested: c.isContested, HasMatch: c.hasMatch})
+	if err != nil {
+		return nil, c.failCheck(first, err)
+	}
+	if err := c.findHolders(ctx, attempt); err != nil {
+		return nil, c.failCheck(first, err)
+	}
+	if err := c.checkUnique(ctx, c.own); err != nil {
+		return nil, err
+	}
+	if attempt.IsBlocked {
+		clear(c.misses) // an existing duplicate may be what has the share, and a condition needs none
+		return nil, c.failCheck(first, bucket.ErrClaimed)
+	}
+
+	claims, err := attempt.Claim(ctx)
+	if err != nil {
+		return nil, c.failCheck(first, err)
+	}
+	if !attempt.HasShares() && len(c.shared) == 0 && !c.hasMatch && c.next == nil {
+		claims.Renew = c.renew
+	}
+	return claims, nil
+}
+
+// renew implements bucket.Claims.Renew. The rows that have a claim on their message must stay the same.
+func (c *claimant) renew(ctx context.Context) (_ *bucket.Claims, err error) {
+	if c.memo, err = c.currentMemo(ctx); err != nil {
+		return nil, err
+	}
+	c.isContested = true
+	claims, err := c.claim(ctx)
+	if err == nil && (claims.Renew == nil || claims.Until.IsZero()) {
+		err = bucket.ErrClaimed
+	}
+	if err != nil { // it is not the outcome of the write, whose first attempt may be stored
+		return nil, fmt.Errorf("renew the claims of its unique values: %v", err)
+	}
+	return claims, nil
+}

@@ -1,0 +1,181 @@
+package unique
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/typedfold/fold/internal/kv/bucket"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// maxRemembered limits each map of a Memo. It starts again when it is full.
+const maxRemembered = 100_000
+
+// Memo is what the writers of one process know about the claims in one bucket. It is safe for concurrent use.
+type Memo struct {
+	log    bucket.ClaimLog
+	bucket string
+	terms  bucket.ClaimTerms
+	epochs Epochs
+
+	reading turn
+	clock   atomic.Pointer[clock]
+	tables  sync.Map // of *Table
+
+	mu     sync.Mutex
+	chains map[Chain]position
+	shares map[Want]*share
+}
+
+type memoKey struct{}
+
+// MemoOf returns that of a bucket, or nil if the bucket can't have claims. It sends no request.
+func MemoOf(log bucket.ClaimLog, name string) *Memo {
+	terms := log.ClaimTerms()
+	if terms.Window <= 0 {
+		return nil
+	}
+	for {
+		stored, _ := log.Memo().Load(memoKey{})
+		if m, ok := stored.(*Memo); ok && m.terms == terms {
+			return m
+		}
+		m := &Memo{log: log, bucket: name, terms: terms, reading: newTurn()}
+		m.epochs = Epochs{Created: terms.Created, Window: terms.Window}
+		if stored != nil {
+			log.Memo().CompareAndDelete(memoKey{}, stored)
+		}
+		if _, isTaken := log.Memo().LoadOrStore(memoKey{}, m); !isTaken {
+			return m
+		}
+	}
+}
+
+// Epochs returns those of the bucket.
+func (m *Memo) Epochs() Epochs { return m.epochs }
+
+// turn is a lock that a context can give up on.
+type turn chan struct{}
+
+func newTurn() turn { return make(turn, 1) }
+
+func (t turn) take(ctx context.Context) error {
+	select {
+	case t <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (t turn) release() { <-t }
+
+// clock is a confirmed state of the log, which has arrived at a local time.
+type clock struct {
+	head kv.LogInfo
+	at   time.Time
+}
+
+// now returns the server's time.
+func (c *clock) now() time.Time {
+	passed := max(time.Since(c.at), time.Since(c.at.Round(0))) // the monotonic clock stops in a suspension
+	return c.head.ServerTime.Add(passed)
+}
+
+// recentClock returns a clock whose head has all messages of the epochs that are over. It reads one in each epoch.
+func (m *Memo) recentClock(ctx context.Context) (*clock, error) {
+	isRecent := func(c *clock) bool {
+		return c != nil && m.epochs.Oldest(c.head.ServerTime) == m.epochs.Oldest(c.now())
+	}
+	earlier := m.clock.Load()
+	if isRecent(earlier) {
+		return earlier, nil
+	}
+	if err := m.reading.take(ctx); err != nil {
+		return nil, err
+	}
+	defer m.reading.release()
+	if c := m.clock.Load(); c != earlier {
+		return c, nil
+	}
+
+	head, err := m.log.ConfirmedHead(ctx)
+	if err != nil {
+		return nil, err
+	}
+	c := &clock{head: head, at: time.Now()}
+	m.clock.Store(c)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.chains = nil
+	return c, nil
+}
+
+// position has the revisions of a chain's first and last messages, or zeros.
+type position struct {
+	first, last uint64
+	// own is the last message if it is a reservation of this process. A later one soon overwrites it in the bucket.
+	own bucket.Link
+}
+
+func (m *Memo) position(c Chain) position {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.chains[c]
+}
+
+func (m *Memo) notePosition(c Chain, p position) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if known := m.chains[c]; known.first == p.first && known.last >= p.last && p.own.Note == "" {
+		return
+	}
+	if m.chains == nil || len(m.chains) >= maxRemembered {
+		m.chains = map[Chain]position{}
+	}
+	m.chains[c] = p
+}
+
+// share is a reservation for all puts of a row.
+type share struct {
+	until time.Time
+	uses  int
+}
+
+// busyUses is how many puts must have used a share for the next one to renew it, without first trying a condition.
+const busyUses = 8
+
+// Share returns until when a row may be given a value without a claim or a condition. If that is zero, wasBusy says
+// whether it is worth reserving the value again.
+func (m *Memo) Share(key, tuple string) (until time.Time, wasBusy bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	want := Want{Key: key, Tuple: tuple}
+	s := m.shares[want]
+	if s == nil {
+		return until, false
+	}
+	switch left := time.Until(s.until); {
+	case left > m.epochs.Lease()/8:
+		s.uses++
+		return s.until, false
+	case left > -m.epochs.Lease():
+		return until, s.uses >= busyUses
+	}
+	delete(m.shares, want)
+	return until, false
+}
+
+func (m *Memo) noteShare(key, tuple string, until time.Time) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	want := Want{Key: key, Tuple: tuple}
+	if m.shares == nil || len(m.shares) >= maxRemembered {
+		m.shares = map[Want]*share{}
+	}
+	if s := m.shares[want]; s == nil || s.until.Before(until) {
+		m.shares[want] = &share{until: until}
+	}
+}

@@ -123,7 +123,8 @@ func TestADeleteInAnotherSpellingIsRefused(t *testing.T) {
 		testkit.Must(t, errors.Join(put("SHOP"), table.Delete(w.ctx, key("SHOP")), put("Shop"), put("a"), put("z")))
 
 		want := put("shop")
-		if got := table.Delete(w.ctx, key("shop")); got == nil || got.Error() != want.Error() {
+		cause := func(err error) string { return errors.Unwrap(err).Error() }
+		if got := table.Delete(w.ctx, key("shop")); got == nil || cause(got) != cause(want) {
 			t.Errorf("Delete: got %v, want %v", got, want)
 		}
 		if got := deleteAll("shop", "a"); !errors.Is(got, runtime.ErrDuplicate) {

@@ -71,7 +71,7 @@ func TestPutBackGivesARowTheRestOfItsTTL(t *testing.T) {
 	})
 
 	holdsAll(t, w.expect(t, cli.ExitOK, "put-back", dir, "--yes"), "Wrote 2 of")
-	if got := w.entry(t, "route.t.a").TTL; got <= 0 || got >= time.Hour {
+	if got := new(w.entry(t, "route.t.a")).Lifetime(); got <= 0 || got >= time.Hour {
 		t.Errorf("got the TTL %v, want the rest of an hour", got)
 	}
 

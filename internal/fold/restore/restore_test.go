@@ -180,7 +180,8 @@ func TestRowsGetTheRestOfTheirTTL(t *testing.T) {
 		testkit.Must(s, err)
 		defer func() { testkit.Must(s, s.store.Close()) }()
 		verdicts := strings.ReplaceAll("change:"+key(1)+" delete:"+key(2), "session.eu.", "")
-		if ttl := s.want(backup, Options{}, verdicts)[key(1)].New.TTL; ttl.Round(time.Minute) != 50*time.Minute {
+		expires := time.Unix(0, s.want(backup, Options{}, verdicts)[key(1)].New.Expires)
+		if ttl := time.Until(expires); ttl.Round(time.Minute) != 50*time.Minute {
 			s.Errorf("TTL %v, want 50m", ttl)
 		}
 	})
@@ -241,7 +242,7 @@ func TestAKeptRowEndsWithItsTTL(t *testing.T) {
 		s.store = testkit.Value(logstore.Open(path, logstore.Options{ReadOnly: true}))
 		defer func() { testkit.Must(s, s.store.Close()) }()
 		writes := s.want(backup, Options{}, "add:long")
-		if ttl := writes["route.t.long"].New.TTL; ttl.Round(time.Minute) != 50*time.Minute {
+		if ttl := time.Until(time.Unix(0, writes["route.t.long"].New.Expires)); ttl.Round(time.Minute) != 50*time.Minute {
 			s.Errorf("got the TTL %v, want 50m", ttl)
 		}
 	})

@@ -362,10 +362,10 @@ func TestRevertKeepsContentTypeAndTTL(t *testing.T) {
 		}
 		rig.WantText(t, "restored, lost, incomplete", []any{ids(r.Restored), ids(r.Lost), errors.Is(err, runtime.ErrRevertIncomplete)}, "[[1 4] [2 3] true]")
 		e, _ = n.log.Get(ctx, r.Restored[0].String())
-		rig.WantText(t, "the rest of the TTL", e.TTL.Round(time.Minute), "50m0s")
+		rig.WantText(t, "the rest of the TTL", e.Lifetime().Round(time.Minute), "50m0s")
 		n.revert(rig.ToRevision(good), "a=1")
 		e, _ = n.log.Get(ctx, "route.t.a")
-		rig.WantText(t, "a kept row", []any{e.ContentType, e.TTL.Round(time.Minute)}, "[application/x-protobuf 50m0s]")
+		rig.WantText(t, "a kept row", []any{e.ContentType, e.Lifetime().Round(time.Minute)}, "[application/x-protobuf 50m0s]")
 	})
 }
 

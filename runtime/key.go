@@ -95,6 +95,12 @@ func AppendInt[T keyenc.Integer](dst []byte, v T) []byte { return keyenc.AppendI
 // AppendHex appends bytes in HEX.
 func AppendHex(dst []byte, s string) []byte { return keyenc.AppendHex(dst, s) }
 
+// AppendFoldedESC is AppendESC for a string in an index that ignores letter case.
+func AppendFoldedESC(dst []byte, s string) []byte { return keyenc.AppendFoldedESC(dst, s) }
+
+// AppendFoldedHex is AppendHex for a string in an index that ignores letter case.
+func AppendFoldedHex(dst []byte, s string) []byte { return keyenc.AppendFoldedHex(dst, s) }
+
 // AppendBytesHex is AppendHex for a slice, which it does not copy.
 func AppendBytesHex(dst, b []byte) []byte { return keyenc.AppendHex(dst, rowcodec.AsString(b)) }
 

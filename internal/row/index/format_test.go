@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 
 	"github.com/typedfold/fold/internal/row/rowcodec"
+	"github.com/typedfold/fold/internal/sys/casefold"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -111,6 +112,41 @@ func TestFormatOfEntries(t *testing.T) {
 			testkit.Released(t, "an index's entries", entriesOf(t, x, c.row), want)
 			testkit.Released(t, "an index's mark", x.mark(&x.list[0]), "M.index.t.Row."+c.space)
 		})
+	}
+}
+
+func TestFormatOfFoldedEntries(t *testing.T) {
+	if casefold.UnicodeVersion != "17.0.0" {
+		t.Fatalf("got Unicode %s, want 17.0.0; another version changes the key spaces", casefold.UnicodeVersion)
+	}
+
+	for _, c := range []struct {
+		index, row, definition, space string
+		tokens                        []string // of each entry
+	}{
+		{`fields: "text"`, `text: "A.Zß"`, "text(3) string ESC ignoring case", "30F6E0797A7924DA", []string{"a/2Ez-ss"}},
+		{
+			`fields: "text"`, `text: "` + strings.Repeat("A", 4097) + `"`, "text(3) string ESC ignoring case",
+			"30F6E0797A7924DA", []string{"#480623959a661b81089a7b003d4a6206965e06fba7c95f77a984a4dcb774c978"},
+		},
+		{
+			`fields: "list"`, `list: ["É", "A", "é"]`, "list(4) repeated string ESC ignoring case",
+			"DD3F5810033E8E84", []string{"a", "zC3zA9"},
+		},
+		{
+			`fields: ["a", "raw"] order_by: "text"`, `raw: "A" text: "B"`,
+			"a(1) string ESC ignoring case, raw(8) bytes HEX, order by text(3) string ESC",
+			"1ED7F6724BB38909", []string{"x\x00" + "41\x00" + "B"},
+		},
+	} {
+		var want string
+		for _, tokens := range c.tokens {
+			want += "irow\x00" + c.space + "\x00" + tokens + "\x00" + "x\x00y" + "\n"
+		}
+
+		x := tableWith(t, c.index+" ignore_case: true")
+		testkit.Released(t, "the definition of "+c.index, x.list[0].Definition(), c.definition)
+		testkit.Released(t, "the entries of "+c.index, entriesOf(t, x, c.row), want)
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/typedfold/fold/internal/row/schema"
 	"github.com/typedfold/fold/internal/row/secret"
+	"github.com/typedfold/fold/internal/sys/casefold"
 	"github.com/typedfold/fold/internal/sys/typo"
 )
 
@@ -27,6 +28,8 @@ type Filter struct {
 type step struct {
 	field protoreflect.FieldDescriptor
 	key   protoreflect.MapKey
+	// foldsKey and foldsValue are true if an index ignores letter case in the key, and in the string of the last step.
+	foldsKey, foldsValue bool
 }
 
 // element returns the type of the values that the step leads to.
@@ -40,8 +43,12 @@ func (s step) element() protoreflect.FieldDescriptor {
 // isSingleValue reports whether the values of fd are written as one scalar.
 func isSingleValue(fd protoreflect.FieldDescriptor) bool {
 	md := fd.Message()
-	return md == nil || md.ParentFile().Path() == "google/protobuf/wrappers.proto" ||
+	return md == nil || isWrapper(md) ||
 		slices.Contains([]protoreflect.FullName{"google.protobuf.Timestamp", "google.protobuf.Duration", "google.protobuf.FieldMask"}, md.FullName())
+}
+
+func isWrapper(md protoreflect.MessageDescriptor) bool {
+	return md.ParentFile().Path() == "google/protobuf/wrappers.proto"
 }
 
 // isUntyped reports whether the schema does not say what a message of type md holds. md may be nil.
@@ -76,6 +83,8 @@ func badFilter(hint, format string, args ...any) error {
 
 // NewFilter returns the filter for a dotted path in a table's message md. The value is read as in a row.
 // It refuses a secret unless showSecrets is true, since the matches would tell its value. Errors do not quote the value.
+//
+// The filter ignores letter case in each string in which an index of the table does.
 func NewFilter(t *schema.Table, md protoreflect.MessageDescriptor, path, value string, showSecrets bool) (*Filter, error) {
 	f := &Filter{}
 	for names := strings.Split(path, "."); len(names) > 0; {
@@ -115,7 +124,41 @@ func NewFilter(t *schema.Table, md protoreflect.MessageDescriptor, path, value s
 	if r.mistakes.Count > 0 {
 		return nil, badFilter("", "field %s: %s", f.Field, r.mistakes.List[0].Reason)
 	}
+
+	for _, ix := range t.Indexes {
+		for _, field := range ix.Fields {
+			if s, isKey := f.stepOf(field.Path); s != nil && field.IgnoreCase {
+				s.foldsKey, s.foldsValue = s.foldsKey || isKey, s.foldsValue || !isKey
+			}
+		}
+	}
 	return f, nil
+}
+
+// Compares reports whether the filter gives a value for a field of an index.
+func (f *Filter) Compares(field *schema.IndexField) bool {
+	s, _ := f.stepOf(field.Path)
+	return s != nil
+}
+
+// stepOf returns the step that compares the field at an index's path, or nil. isKey is true for the key of a map.
+func (f *Filter) stepOf(path []protoreflect.FieldDescriptor) (s *step, isKey bool) {
+	for i := range f.steps {
+		if s = &f.steps[i]; len(path) == 0 || path[0] != s.field {
+			return nil, false
+		}
+		path = path[1:]
+		if s.field.IsMap() {
+			if path[0] == s.field.MapKey() {
+				return s, true
+			}
+			path = path[1:]
+		}
+	}
+	if len(path) > 0 && !isWrapper(path[0].ContainingMessage()) { // a wrapper stands for its only field
+		return nil, false
+	}
+	return s, false
 }
 
 // readKey takes the key of a map's entry from the start of names, and returns the other names.
@@ -165,11 +208,21 @@ func (f *Filter) Matches(m proto.Message) bool {
 
 func (f *Filter) matches(v protoreflect.Value, steps []step) bool {
 	if len(steps) == 0 {
+		if f.steps[len(f.steps)-1].foldsValue {
+			return casefold.Equal(textOf(v), textOf(f.want))
+		}
 		return v.Equal(f.want)
 	}
 	m, s, rest := v.Message(), steps[0], steps[1:]
 	v = m.Get(s.field)
 	switch {
+	case s.foldsKey:
+		found := false
+		v.Map().Range(func(key protoreflect.MapKey, value protoreflect.Value) bool {
+			found = casefold.Equal(key.String(), s.key.String()) && f.matches(value, rest)
+			return !found
+		})
+		return found
 	case s.field.IsMap():
 		return v.Map().Has(s.key) && f.matches(v.Map().Get(s.key), rest)
 	case s.field.IsList():
@@ -183,4 +236,12 @@ func (f *Filter) matches(v protoreflect.Value, steps []step) bool {
 		return false
 	}
 	return f.matches(v, rest)
+}
+
+// textOf returns the text of a string or of its wrapper.
+func textOf(v protoreflect.Value) string {
+	if wrapper, ok := v.Interface().(protoreflect.Message); ok {
+		v = wrapper.Get(wrapper.Descriptor().Fields().Get(0))
+	}
+	return v.String()
 }

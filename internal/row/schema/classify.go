@@ -263,6 +263,8 @@ func (l *LineChange) classifyIndex(before recordLines) {
 		l.fix = "give the index a name that is not in retired_index"
 	case l.InOld && l.InNew && was == is:
 		l.Class, l.Reason = Safe, "uniqueness does not change the index's entries"
+	case strings.ReplaceAll(was, ignoringCase, "") == strings.ReplaceAll(is, ignoringCase, ""):
+		l.Class, l.Reason = Reindex, "ignore_case changes, so the index has to be rebuilt"
 	case endsInPattern(was) || endsInPattern(is):
 		l.Class, l.Reason = Refold, "a value is rejected if the index finds an invalid pattern in it"
 	case !l.InOld:

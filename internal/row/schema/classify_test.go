@@ -117,6 +117,12 @@ var spec = []struct {
 	{"index by_node", "node(4) string ESC", "", Reindex, false, false},
 	{"index by_node", "", "node(4) string ESC", Reindex, false, false},
 	{"index by_node", "", "node(4) string ESC, unique", Reindex, false, false},
+	{"index by_node", "node(4) string ESC, unique", "node(4) string ESC ignoring case, unique", Reindex, false, false},
+	{"index by_node", "node(4) string ESC ignoring case", "node(4) string ESC", Reindex, false, false},
+	{
+		"index by_node", "node(4) string ESC, host(5) string HOST",
+		"node(4) string ESC ignoring case, host(5) string HOST", Reindex, false, false,
+	},
 	{"index by_host", "", "host(5) string ESC", Breaking, false, false},
 	{"index by_zone", "", "zone(6) string ESC, unique", Breaking, false, false},
 	{"index by_zone", "zone(6) string ESC", "", Reindex, false, false},

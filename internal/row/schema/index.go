@@ -34,6 +34,11 @@ func (ix *Index) Longest() bool {
 	return len(ix.Fields) > 0 && ix.Fields[len(ix.Fields)-1].Match != MatchExact
 }
 
+// IgnoresCase reports whether the index ignores letter case in some field.
+func (ix *Index) IgnoresCase() bool {
+	return slices.ContainsFunc(ix.Fields, func(f IndexField) bool { return f.IgnoreCase })
+}
+
 // Match is how an index compares a field with what is looked up.
 type Match string
 
@@ -63,6 +68,8 @@ type IndexField struct {
 	Presence bool
 	// Match is the kind of pattern that a string field holds. Entries then have a form of their own, and Enc is not used.
 	Match Match
+	// IgnoreCase is true if entries hold the case-folded form of a string. It is false for patterns and for OrderBy.
+	IgnoreCase bool
 }
 
 // GoName returns the field's Go name for parameters: NodeID for node_id, SpecHost for spec.host.
@@ -76,7 +83,8 @@ func (f *IndexField) Field() protoreflect.FieldDescriptor { return f.Path[len(f.
 // in "spec.host(2?.1) string ESC". OrderBy follows them, after "order by". It omits Name, Unique and OneLabel. Indexes of one
 // message with equal definitions have the same entries.
 //
-// Where a path goes through a list, "[]" marks a repeated message and "{}" a map.
+// Where a path goes through a list, "[]" marks a repeated message and "{}" a map. A field with IgnoreCase ends in
+// "ignoring case".
 func (ix *Index) Definition() string {
 	var parts []string
 	for i := range ix.Fields {
@@ -87,6 +95,9 @@ func (ix *Index) Definition() string {
 	}
 	return strings.Join(parts, ", ")
 }
+
+// ignoringCase ends the definition of a field with IgnoreCase. This text is stored.
+const ignoringCase = " ignoring case"
 
 func (f *IndexField) definition() string {
 	var b strings.Builder
@@ -112,5 +123,8 @@ func (f *IndexField) definition() string {
 		b.WriteString("repeated ")
 	}
 	b.WriteString(typeName(f.Field()) + " " + cmp.Or(string(f.Match), f.Enc.String()))
+	if f.IgnoreCase {
+		b.WriteString(ignoringCase)
+	}
 	return b.String()
 }

@@ -27,6 +27,9 @@ func (c *compiler) indexes() {
 		ix := Index{Name: option.GetName(), GoName: indexGoName(option.GetName()), Unique: option.GetUnique(), OneLabel: option.GetOneLabel()}
 		c.indexName(i)
 		c.indexFields(i, &ix)
+		if option.GetIgnoreCase() && len(c.problems) == problems {
+			c.indexIgnoreCase(i, &ix)
+		}
 		c.indexOrder(i, &ix)
 		if ix.OneLabel && option.GetHost() == "" {
 			c.add([]int32{tableIndex, int32(i), indexOneLabel}, "add host, or leave one_label out", "%s has one_label, but no host", ix.what())
@@ -39,7 +42,7 @@ func (c *compiler) indexes() {
 			continue
 		}
 		c.indexTwice(i, &ix)
-		if keyProblems == 0 && !ix.Longest() && ix.OrderBy == nil {
+		if keyProblems == 0 && !ix.Longest() && ix.OrderBy == nil && !ix.IgnoresCase() {
 			c.indexOfKey(i, &ix)
 		}
 		c.table.Indexes = append(c.table.Indexes, ix)
@@ -169,6 +172,27 @@ func (c *compiler) indexFields(i int, ix *Index) {
 		if f, ok := c.indexField(ix, p); ok && c.sharesList(ix, &f, p.sub) {
 			ix.Fields = append(ix.Fields, f)
 		}
+	}
+}
+
+// indexIgnoreCase compiles ignore_case.
+func (c *compiler) indexIgnoreCase(i int, ix *Index) {
+	for j := range ix.Fields {
+		f := &ix.Fields[j]
+		f.IgnoreCase = f.Kind == keyenc.KindString && f.Match == MatchExact
+	}
+
+	option, sub := c.option.GetIndex()[i], []int32{tableIndex, int32(i), indexIgnoreCase}
+	switch {
+	case option.GetPath() != "": // a rule for /admin would seem to cover /ADMIN
+		c.add(sub, "leave ignore_case out; a path always matches with its letter case",
+			"%s has both ignore_case and path", ix.what())
+	case !ix.IgnoresCase():
+		hint := "leave ignore_case out; it applies only to the strings in fields"
+		if option.GetHost() != "" {
+			hint = "leave ignore_case out; a host always matches in any letter case"
+		}
+		c.add(sub, hint, "%s has ignore_case, but no string in fields", ix.what())
 	}
 }
 

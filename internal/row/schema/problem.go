@@ -69,6 +69,7 @@ const (
 	indexOneLabel      = 7
 	indexOrderBy       = 8
 	indexStopAtHost    = 9
+	indexIgnoreCase    = 10
 	descFileMessage    = 4
 	descFileExtension  = 7
 	descMessageNested  = 3

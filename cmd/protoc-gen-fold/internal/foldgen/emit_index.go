@@ -175,6 +175,10 @@ func (e *emitter) indexArgument(f *schema.IndexField, param string) *jen.Stateme
 // indexEncoder returns the name of the runtime function that appends the field's token.
 func indexEncoder(f *schema.IndexField) string {
 	switch {
+	case f.IgnoreCase && f.Enc == keyenc.EncHex:
+		return "AppendFoldedHex"
+	case f.IgnoreCase:
+		return "AppendFoldedESC"
 	case f.Enc == keyenc.EncHex && f.Kind != keyenc.KindBytes && f.Kind != keyenc.KindString:
 		return "AppendHexInt"
 	case f.Kind == keyenc.KindDuration:
@@ -235,7 +239,7 @@ func indexFieldList(ix *schema.Index) string {
 
 // indexCaveats returns what a caller of an index's lookup might not expect. Each sentence follows a line break.
 func indexCaveats(ix *schema.Index) (text string) {
-	var inList, optional []string
+	var inList, optional, folded []string
 	for i := range ix.Fields {
 		f := &ix.Fields[i]
 		if f.Repeated {
@@ -244,6 +248,12 @@ func indexCaveats(ix *schema.Index) (text string) {
 		if isOptionalScalar(f) {
 			optional = append(optional, f.Name)
 		}
+		if f.IgnoreCase {
+			folded = append(folded, f.Name)
+		}
+	}
+	if len(folded) > 0 {
+		text += fmt.Sprintf("\nLetter case is ignored in %s.", inWords(folded))
 	}
 	if len(inList) > 1 {
 		text += fmt.Sprintf("\nOne element must have %s together.", inWords(inList))

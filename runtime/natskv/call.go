@@ -372,12 +372,8 @@ func (c *call) outcome(ctx context.Context, done bucket.Action) (kv.Version, err
 	if c.refusal != nil {
 		err = fmt.Errorf("%w: %w", err, c.refusal)
 	}
-	why := c.unchecked
-	if lost, ok := errors.AsType[*OutcomeUnknownError](why); ok { // of a marker
-		why = lost.Err
-	}
-	if why != nil {
-		err = fmt.Errorf("%w; check the refusal: %w", err, bucket.Unclassified(why))
+	if c.unchecked != nil {
+		err = fmt.Errorf("%w; check the refusal: %w", err, markerFailure(c.unchecked))
 	}
 	return kv.Version{}, &OutcomeUnknownError{Op: c.op, Key: c.key, Err: err}
 }

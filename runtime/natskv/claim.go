@@ -136,7 +136,7 @@ func (l bulkLog) ConfirmedHead(ctx context.Context) (kv.LogInfo, error) {
 		}
 	}
 	if err != nil {
-		return kv.LogInfo{}, bucket.Unclassified(err)
+		return kv.LogInfo{}, markerFailure(err)
 	}
 	b.watches.Offer(info)
 	return b.stream.LogInfo(info), nil
@@ -189,12 +189,23 @@ func (b *Bucket) sendClaim(ctx context.Context, key string, h nats.Header) (pubA
 		case b.noteMarkerRefused(err):
 			return ack, bucket.ErrNoMarkers
 		case errors.Is(err, nats.ErrConnectionClosed):
-			return ack, bucket.Unclassified(err)
+			return ack, markerFailure(err)
 		}
 		if ended := backoff.Sleep(ctx, backoff.Double(time.Millisecond, attempt, writeWaitMost)); ended != nil {
-			return ack, fmt.Errorf("%w: %w", ended, bucket.Unclassified(err))
+			if err = markerFailure(err); !errors.Is(err, ended) {
+				err = fmt.Errorf("%w: %w", err, ended)
+			}
+			return ack, err
 		}
 	}
+}
+
+// markerFailure returns the error of a marker, which may be nil, in a form that nobody takes for the row's outcome.
+func markerFailure(err error) error {
+	if lost, ok := errors.AsType[*OutcomeUnknownError](err); ok {
+		err = lost.Err
+	}
+	return bucket.Unclassified(err)
 }
 
 func (l bulkLog) Link(ctx context.Context, revision uint64, stripe int) (bucket.Link, error) {
@@ -205,7 +216,7 @@ func (l bulkLog) Link(ctx context.Context, revision uint64, stripe int) (bucket.
 		read, err = l.b.confirm(ctx, read)
 	}
 	if err != nil || read.msg.Seq < revision {
-		return bucket.Link{}, bucket.Unclassified(err)
+		return bucket.Link{}, markerFailure(err)
 	}
 
 	msg := read.msg

@@ -84,14 +84,15 @@ func (s *rivalsServer) listen(context.Context) (task.Next, error) {
 		log = 0
 	}
 	isFit := isLost || (status.Hydrated && s.fold.Barred(condition.TrustRows) == nil)
-	listens := s.Joins || s.f.KeepsRows() // the user of another node may have no role for it
 
 	tables := map[string]gate.IndexedTable{}
 	for _, t := range gate.Indexed(s.fold) {
-		if isFit && listens {
-			tables[peerask.Subject(s.Bucket, s.Bucket, log, rivalsGroup(t.Identity))] = t
+		// The user of a node that has not joined may lack the role. Only a unique index is worth that denial.
+		if listens := s.Joins || s.f.KeepsRows() || t.Taken != nil; !listens || !isFit {
+			continue
 		}
-		if isFit && listens && !isLost && t.Taken != nil {
+		tables[peerask.Subject(s.Bucket, s.Bucket, log, rivalsGroup(t.Identity))] = t
+		if t.Taken != nil && !isLost {
 			tables[peerask.Subject(s.Bucket, s.Bucket, log, unique.TakenGroup(t.Identity))] = t
 		}
 	}

@@ -206,6 +206,7 @@ func (c *cluster) stepDown(stream string, successor int) {
 type message struct {
 	Subject string
 	Seq     uint64
+	Time    time.Time
 	Header  []byte `json:"hdrs"`
 	Data    []byte
 }

@@ -4,10 +4,12 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/typedfold/fold/internal/proof/partitions/judge"
+	"github.com/typedfold/fold/internal/testkit/natstest"
 )
 
 // Workload is a kind of clients. Each has a stream of its own.
@@ -17,11 +19,26 @@ type Workload string
 const (
 	Registers Workload = "registers" // nodes that write and read a few rows
 	Fenced    Workload = "fenced"    // the same with tokens, while they take over from each other
+	Uniques   Workload = "uniques"   // writers that contend for a few unique values
 	Appends   Workload = "appends"   // appends and fences through nova servers
 )
 
 // Workloads returns all workloads.
-func Workloads() []Workload { return []Workload{Registers, Fenced, Appends} }
+func Workloads() []Workload { return []Workload{Registers, Fenced, Uniques, Appends} }
+
+// leastServer has the first release of nats-server for each workload that does not run on all.
+var leastServer = map[Workload]natstest.Version{Fenced: "2.12.0", Uniques: natstest.V212}
+
+func (w Workload) runsOn(server natstest.Version) bool {
+	return slices.Compare(numbers(server), numbers(leastServer[w])) >= 0
+}
+
+// numbers returns the three parts of a version, with 0 for a missing one.
+func numbers(v natstest.Version) []int {
+	n := make([]int, 3)
+	_, _ = fmt.Sscanf(string(v), "%d.%d.%d", &n[0], &n[1], &n[2])
+	return n
+}
 
 // load is the clients of a workload.
 type load interface {

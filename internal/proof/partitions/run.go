@@ -12,6 +12,9 @@
 //   - registers: Six nodes call Put, Create, Update, Delete at a revision, Mutate, batches and Get after Sync. A
 //     Mutate whose function declines counts as a read.
 //   - fenced: The same with tokens, while the nodes take over with Fence. Like batches, it needs nats-server 2.12.
+//   - uniques: Four whole nodes, a scoped one and a writer without a node contend for eight unique values in six rows.
+//     They call Put, Create, Update, Delete and Mutate, and swap or move values in batches and plans. The bucket's
+//     duplicate window is 32 s, so the claims of those values change every 20 s. It needs nats-server 2.12.1.
 //   - appends: Appends with and without a match, Tail and Fence, through three nova servers.
 //
 // HEAL selects how a partition ends:
@@ -30,6 +33,8 @@
 //   - A call is stored at most once, and a batch whole. Success means that it is stored at the returned revision.
 //   - After any error but an unknown outcome, it is not stored.
 //   - No write passes a fence or ignores its condition, and the installed token is not fenced out.
+//   - No write, and no batch as a whole, gives a row a unique value that another row has. After ErrDuplicate, the write
+//     would have done so at some moment that may lie within its call.
 //   - Each key is linearizable, with its reads and conflicts. Porcupine decides that, and the run fails if it times
 //     out.
 //
@@ -77,7 +82,7 @@ func (o *Options) complete() error {
 	if len(o.Heals) == 0 {
 		o.Heals = Heals()
 	}
-	unsupported := func(w Workload) bool { return w == Fenced && !o.Server.AtLeast(12) }
+	unsupported := func(w Workload) bool { return !w.runsOn(o.Server) }
 	if len(o.Workloads) == 0 {
 		o.Workloads = slices.DeleteFunc(Workloads(), unsupported)
 	}
@@ -88,7 +93,7 @@ func (o *Options) complete() error {
 		case slices.Index(o.Workloads, w) < i:
 			return fmt.Errorf("the workload %s is named twice", w)
 		case unsupported(w):
-			return fmt.Errorf("the workload %s needs nats-server 2.12 or later, not %s", w, o.Server)
+			return fmt.Errorf("the workload %s needs nats-server %s or later, not %s", w, leastServer[w], o.Server)
 		}
 	}
 	for _, h := range o.Heals {
@@ -186,12 +191,7 @@ func (w *world) setUp(ctx context.Context, o Options) error {
 		return err
 	}
 	for _, name := range o.Workloads {
-		var l load = &appends{recorder: recorder{now: w.now}}
-		if name != Appends {
-			l = &tables{recorder: recorder{now: w.now}, bucket: string(name), fenced: name == Fenced,
-				batches: o.Server.AtLeast(12)}
-		}
-		w.loads = append(w.loads, l)
+		w.loads = append(w.loads, w.newLoad(name))
 	}
 	return w.eachLoad(func(l load) error {
 		if err := l.start(ctx, w); err != nil {
@@ -199,6 +199,16 @@ func (w *world) setUp(ctx context.Context, o Options) error {
 		}
 		return writeThroughAll(ctx, l)
 	})
+}
+
+func (w *world) newLoad(name Workload) load {
+	switch name {
+	case Appends:
+		return &appends{now: w.now}
+	case Uniques:
+		return &uniques{now: w.now, bucket: string(name)}
+	}
+	return &tables{now: w.now, bucket: string(name), fenced: name == Fenced, batches: w.version.AtLeast(12)}
 }
 
 // eachLoad calls f for all loads at once.
@@ -250,6 +260,10 @@ func (w *world) judge(ctx context.Context, name Workload, l load) (Verdict, erro
 	}
 	messages, err := w.scan(ctx, l.stream())
 	if err != nil {
+		return Verdict{}, err
+	}
+	// Only the messages have the server's times, the claims and the reservations, which explain a duplicate.
+	if err := save(filepath.Join(w.dir, string(name)+".messages.jsonl"), messages); err != nil {
 		return Verdict{}, err
 	}
 	if h.Entries, err = l.entries(messages); err != nil {

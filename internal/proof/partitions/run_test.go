@@ -49,10 +49,11 @@ func TestASeedRepeatsItsFaults(t *testing.T) {
 
 func TestBadOptionsAreRefused(t *testing.T) {
 	for want, o := range map[string]Options{
-		`no workload "bank"`:     {Workloads: []Workload{"bank"}},
-		"named twice":            {Workloads: []Workload{Appends, Appends}},
-		"needs nats-server 2.12": {Workloads: []Workload{Fenced}, Server: natstest.Oldest},
-		`no heal "never"`:        {Heals: []Heal{"never"}},
+		`no workload "bank"`:       {Workloads: []Workload{"bank"}},
+		"named twice":              {Workloads: []Workload{Appends, Appends}},
+		"needs nats-server 2.12":   {Workloads: []Workload{Fenced}, Server: natstest.Oldest},
+		"needs nats-server 2.12.1": {Workloads: []Workload{Uniques}, Server: "2.12.0"},
+		`no heal "never"`:          {Heals: []Heal{"never"}},
 	} {
 		if err := o.complete(); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got the error %v, want one with %q", err, want)

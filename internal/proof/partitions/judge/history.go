@@ -19,6 +19,7 @@ const (
 	Delete  Verb = "delete"  // requires the revision At
 	Mutate  Verb = "mutate"  // requires the row that its function has seen
 	Batch   Verb = "batch"   // a put of another key, and then an Update
+	Apply   Verb = "apply"   // a plan that changes two rows
 	Append  Verb = "append"  // two records
 	Match   Verb = "match"   // an Append that requires the revision At
 	Fence   Verb = "fence"   // installs its ID as the token
@@ -30,11 +31,15 @@ const (
 // Reads reports whether the verb stores nothing.
 func (v Verb) Reads() bool { return v == Get || v == Decline || v == Tail }
 
-func (v Verb) requiresRevision() bool { return v == Update || v == Delete || v == Batch || v == Match }
+// RequiresRevision reports whether a call with the verb has an At.
+func (v Verb) RequiresRevision() bool { return v == Update || v == Delete || v == Batch || v == Match }
+
+// mayReturnLater reports whether a write may return a revision after that of its last entry.
+func (v Verb) mayReturnLater() bool { return v == Fence || v == Apply }
 
 // entries returns how many entries a write stores.
 func (v Verb) entries() int {
-	if v == Batch || v == Append || v == Match {
+	if v == Batch || v == Apply || v == Append || v == Match {
 		return 2
 	}
 	return 1
@@ -47,7 +52,8 @@ type Outcome string
 const (
 	OK         Outcome = "ok"
 	Unknown    Outcome = "unknown"
-	Conflict   Outcome = "conflict" // or a failed match
+	Conflict   Outcome = "conflict"  // or a failed match
+	Duplicate  Outcome = "duplicate" // another row has one of its unique values
 	FencedOut  Outcome = "fenced out"
 	NotWritten Outcome = "not written"
 	Failed     Outcome = "failed" // any other error
@@ -61,6 +67,8 @@ type Call struct {
 	Key    string `json:",omitempty"`
 	Token  string `json:",omitempty"` // the fencing token that it presents
 	At     uint64 `json:",omitempty"` // the revision that it requires
+	// Wants has the unique values that it gives each row, by key. For Mutate, it has those of the last attempt.
+	Wants map[string][]string `json:",omitempty"`
 
 	Begin, End time.Duration // since the start of the run
 	Outcome    Outcome
@@ -88,6 +96,7 @@ type Entry struct {
 	Key     string `json:",omitempty"`
 	ID      string `json:",omitempty"` // of the call; a delete marker has none
 	Saw     string `json:",omitempty"` // the ID in the row from which Mutate has derived this one
+	Values  string `json:",omitempty"` // the row's unique values, separated by spaces
 	Deleted bool   `json:",omitempty"`
 	Fence   bool   `json:",omitempty"` // it installs ID as the token
 }
@@ -111,6 +120,9 @@ const (
 	ConditionIgnored Rule = "condition ignored"
 	PassedFence      Rule = "passed a fence"
 	FalselyFenced    Rule = "fenced out with the installed token"
+	SharedValue      Rule = "two rows with one unique value"
+	FalseDuplicate   Rule = "refused for a value that no other row had"
+	FalseConflict    Rule = "a conflict without a condition"
 	NotLinearizable  Rule = "not linearizable"
 	Undecided        Rule = "porcupine timed out"
 )

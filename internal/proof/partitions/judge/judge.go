@@ -18,6 +18,7 @@ func Check(h History, timeout time.Duration) []Finding {
 		}
 	}
 	j.checkEntries()
+	j.checkUnique()
 	j.checkLinearizable(time.Now().Add(timeout))
 	return j.findings
 }
@@ -106,11 +107,14 @@ func (j *judge) checkOutcome(c *Call) {
 		j.report(StoredTwice, "%v; it is at the revisions %v", c, revs)
 	case n > 0 && (n < want || revs[n-1]-revs[0] != uint64(n-1)):
 		j.report(Torn, "%v; it is at the revisions %v, want %d in a row", c, revs, want)
-	case c.Outcome == OK && (n == 0 || revs[n-1] > c.Rev || revs[n-1] < c.Rev && c.Verb != Fence):
+	case c.Outcome == OK && (n == 0 || revs[n-1] > c.Rev || revs[n-1] < c.Rev && !c.Verb.mayReturnLater()):
 		j.report(Lost, "%v; it has returned %d, and is at the revisions %v", c, c.Rev, revs)
 	}
 	if n > 0 && c.Outcome != OK && c.Outcome != Unknown {
 		j.report(RefusedButStored, "%v; it is at the revisions %v", c, revs)
+	}
+	if c.Verb == Put && c.Outcome == Conflict {
+		j.report(FalseConflict, "%v", c)
 	}
 }
 
@@ -129,7 +133,7 @@ func (j *judge) checkEntries() {
 			j.report(PassedFence, "%v; it has the token %q, and %q was installed at its revision %d",
 				c, c.Token, j.token[i], e.Rev)
 		case e.Key != c.Key || before.ID == c.ID: // only the first entry of the call's key has a condition
-		case c.Verb.requiresRevision() && before.Rev != c.At:
+		case c.Verb.RequiresRevision() && before.Rev != c.At:
 			j.report(ConditionIgnored, "%v; it requires the revision %d, and follows %+v", c, c.At, before)
 		case (c.Verb == Create || c.Verb == Mutate) && before.ID != e.Saw:
 			j.report(ConditionIgnored, "%v; it requires the row %q, and follows %+v", c, e.Saw, before)

@@ -68,6 +68,33 @@ func stream() *History {
 	})
 }
 
+// values is a correct history of rows with unique values.
+func values() *History {
+	type wants = map[string][]string
+	return inTurn([]*Call{
+		{ID: "first", Verb: Put, Key: "a", Outcome: OK, Rev: 1},
+		{ID: "second", Verb: Create, Key: "b", Outcome: OK, Rev: 2},
+		{ID: "taken", Verb: Put, Key: "c", Wants: wants{"c": {"w", "y"}}, Outcome: Duplicate},
+		{ID: "swap", Verb: Batch, Key: "a", At: 1, Outcome: OK, Rev: 4},
+		{ID: "keep", Verb: Put, Key: "a", Outcome: OK, Rev: 5},
+		{ID: "twins", Verb: Apply, Key: "c", Wants: wants{"c": {"w"}, "d": {"w"}}, Outcome: Duplicate},
+		{ID: "move", Verb: Apply, Key: "c", Outcome: OK, Rev: 8},
+		{ID: "release", Verb: Delete, Key: "b", At: 3, Outcome: OK, Rev: 9},
+		{ID: "late", Verb: Put, Key: "d", Outcome: Unknown},
+		{ID: "after late", Verb: Put, Key: "a", Wants: wants{"a": {"x"}}, Outcome: Duplicate},
+	}, []Entry{
+		{Rev: 1, Key: "a", ID: "first", Values: "x y"},
+		{Rev: 2, Key: "b", ID: "second", Values: "z"},
+		{Rev: 3, Key: "b", ID: "swap", Values: "x y"},
+		{Rev: 4, Key: "a", ID: "swap", Values: "z"},
+		{Rev: 5, Key: "a", ID: "keep", Values: "z"},
+		{Rev: 6, Key: "c", ID: "move", Values: "z"},
+		{Rev: 7, Key: "a", ID: "move"},
+		{Rev: 9, Key: "b", Deleted: true},
+		{Rev: 10, Key: "d", ID: "late", Values: "x"},
+	})
+}
+
 // A plant changes a correct history.
 type plant func(*History)
 
@@ -87,12 +114,28 @@ func lose(rev uint64) plant {
 	}
 }
 
+func give(rev uint64, values string) plant {
+	return func(h *History) {
+		h.Entries[slices.IndexFunc(h.Entries, func(e Entry) bool { return e.Rev == rev })].Values = values
+	}
+}
+
+// wantInstead makes a call want one value for each of some rows.
+func wantInstead(id string, byKey map[string]string) plant {
+	return change(id, func(c *Call) {
+		clear(c.Wants)
+		for key, value := range byKey {
+			c.Wants[key] = []string{value}
+		}
+	})
+}
+
 func call(c Call) plant {
 	return func(h *History) { *h = *inTurn(append(h.Calls, &c), h.Entries) }
 }
 
 func TestCorrectHistoriesPass(t *testing.T) {
-	for name, h := range map[string]*History{"bucket": bucket(), "stream": stream()} {
+	for name, h := range map[string]*History{"bucket": bucket(), "stream": stream(), "values": values()} {
 		if got := Check(*h, testkit.Patience); len(got) > 0 {
 			t.Errorf("%s: got %v, want no finding", name, got)
 		}
@@ -137,6 +180,22 @@ func TestPlantedAnomaliesAreFound(t *testing.T) {
 		{"an append with an old token", stream, change("match", func(c *Call) { c.Token = "" }), PassedFence},
 		{"a holder is fenced out", bucket, change("deposed", func(c *Call) { c.Token = "fence" }), FalselyFenced},
 
+		{"a value in two rows for a while", values, give(2, "y z"), SharedValue},
+		{"a put that takes a value back", values, give(5, "x"), SharedValue},
+		{"half a swap", values, give(4, "x z"), SharedValue},
+		{"a plan that copies a value", values, give(7, "z"), SharedValue},
+		{"a late put of a taken value", values, give(10, "z"), SharedValue},
+
+		{"a value that nobody has", values, wantInstead("taken", map[string]string{"c": "w"}), FalseDuplicate},
+		{"the row's own value", values, wantInstead("taken", map[string]string{"a": "x"}), FalseDuplicate},
+		{"a released value", values, wantInstead("after late", map[string]string{"a": "y"}), FalseDuplicate},
+		{"a refused swap", values, wantInstead("taken", map[string]string{"a": "z", "b": "x"}), FalseDuplicate},
+		{"a value from the future", values, change("taken", func(c *Call) { c.Begin, c.End = -2, -1 }), FalseDuplicate},
+		{"a holder that was never stored", values, lose(10), FalseDuplicate},
+		{"a stored duplicate", values, answer("keep", Duplicate), RefusedButStored},
+		{"half a plan", values, lose(7), Torn},
+		{"a put with a conflict", values, answer("taken", Conflict), FalseConflict},
+
 		{"a stale get", bucket, change("get", func(c *Call) { c.Saw = "create" }), NotLinearizable},
 		{"a get from the future", bucket, change("get", func(c *Call) { c.Saw = "mutate" }), NotLinearizable},
 		{"a stale decline", bucket, change("decline", func(c *Call) { c.Saw = "update" }), NotLinearizable},
@@ -162,6 +221,15 @@ func TestAFindingNamesTheStaleRead(t *testing.T) {
 	change("decline", func(c *Call) { c.Saw = "update" })(h)
 	if got := Check(*h, testkit.Patience); len(got) != 1 || !strings.Contains(got[0].Detail, "decline decline") {
 		t.Errorf("got %v, want one finding that names the call decline", got)
+	}
+}
+
+func TestADuplicateIsTrueIfItsHolderMayOverlapTheCall(t *testing.T) {
+	h := values()
+	wantInstead("after late", map[string]string{"a": "y"})(h)
+	answer("release", Unknown)(h) // so the row may have kept the value until any later time
+	if got := Check(*h, testkit.Patience); len(got) > 0 {
+		t.Errorf("got %v, want no finding", got)
 	}
 }
 

@@ -60,7 +60,7 @@ func (j *judge) operations() map[string][]porcupine.Operation {
 	}
 	for _, c := range j.Calls {
 		// A Mutate that has run out of attempts says nothing about one moment. Another rule reports a stored conflict.
-		conflict := c.Outcome == Conflict && (c.Verb == Create || c.Verb.requiresRevision()) && len(j.stored[c]) == 0
+		conflict := c.Outcome == Conflict && (c.Verb == Create || c.Verb.RequiresRevision()) && len(j.stored[c]) == 0
 		if conflict || c.Verb.Reads() && c.Outcome == OK {
 			add(c.Key, step{call: c}, c.Begin, c.End)
 		}

@@ -148,17 +148,19 @@ type RevisionRead struct {
 }
 
 func (r RevisionRead) applyTo(w *Write, _ time.Duration) {
-	revision := w.Begins
-	if w.proof.original != 0 { // another message with the ID is one of the write's markers, or a rival's
-		revision, w.proof.original = w.proof.original, 0
+	p, revision := &w.proof, w.Begins
+	if p.original != 0 { // another message with the ID is one of the write's markers, or a rival's
+		revision, p.original = p.original, 0
+		if claimIsGone := w.HasClaims && !r.Own && !r.Other; claimIsGone && p.hasTenure {
+			p.needsTenure, p.marked = true, false
+		}
 	} else {
-		w.proof.displaced = r.Other
+		p.readBegins, p.displaced = true, r.Other
 	}
 	if r.Own {
 		w.stored = revision
 	}
-	w.proof.readBegins = true
-	w.proof.absent = w.proof.absent || r.Other
+	p.absent = p.absent || r.Other
 }
 
 // InfoRead is the result of ReadInfo.
@@ -192,6 +194,7 @@ func (r Marked) applyTo(w *Write, now time.Duration) {
 	case r.Duplicate && w.remembersID(now):
 		p.original = r.Revision
 	case r.Revision != 0 && !r.Duplicate:
-		p.marker, p.absent = r.Revision, p.absent || w.remembersID(now)
+		cancels := w.remembersID(now) && !p.needsTenure
+		p.marker, p.absent = r.Revision, p.absent || cancels
 	}
 }

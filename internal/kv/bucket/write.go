@@ -32,6 +32,7 @@ import "time"
 // 4, or proof 6 if the server can't deduplicate. Without both, the outcome is unknown.
 //
 // The ID may be a claim, which rivals send too. A message with it then proves nothing until a read shows whose it is.
+// If that message is overwritten, no read can, and no marker with the claim is stored. Proof 6 then replaces proof 4.
 
 // Write is the state of one write across its attempts. Set the exported fields, and call [Write.Step] with nil.
 type Write struct {
@@ -85,8 +86,9 @@ type proof struct {
 	absent, unmoved bool
 	// displaced is true if another writer's message is in the only place that the write could have.
 	displaced bool
-	// hasTenure is true if a marker can complete proof 6.
-	hasTenure bool
+	// hasTenure is true if a marker can complete proof 6. needsTenure is true if the marker has to do that,
+	// and so goes without the ID.
+	hasTenure, needsTenure bool
 	// These record the requests that were made.
 	readKey, readBegins, readInfo, marked, readInfoAgain bool
 	// markers counts those that were sent. One that got no acknowledgement may be stored all the same.
@@ -193,7 +195,7 @@ func (w *Write) seekProof(now time.Duration) Action {
 	case !p.readBegins && hasKnownPlace:
 		return Action{Verb: ReadRevision, Revision: w.Begins}
 	case !p.marked && markerHelps:
-		return Action{Verb: StoreMarker, WithID: w.Window > 0}
+		return Action{Verb: StoreMarker, WithID: w.Window > 0 && !p.needsTenure}
 	case !p.readInfoAgain && p.marker != 0 && p.hasTenure:
 		return Action{Verb: ReadInfo, From: w.began, To: w.refused, Revision: p.marker}
 	}

@@ -57,6 +57,14 @@ func TestStepsOfAWrite(t *testing.T) {
 		short   = bucket.Write{OwnKey: true, Guarded: 20 * time.Second, After: 8} // to one replica
 		batch   = bucket.Write{Window: 20 * time.Second, Guarded: 20 * time.Second}
 
+		claimedPut    = bucket.Write{Window: 20 * time.Second, HasClaims: true}
+		claimedMatch  = bucket.Write{Begins: 9, Window: 20 * time.Second, HasClaims: true}
+		claimedUpdate = bucket.Write{OwnKey: true, Window: 20 * time.Second, Guarded: 20 * time.Second, HasClaims: true}
+
+		claimed          = bucket.Refused{Open: true, Duplicate: true, ClaimedAt: 5}
+		markerIsClaimed  = bucket.Marked{Revision: 5, Duplicate: true}
+		own, rival, gone = bucket.RevisionRead{Own: true}, bucket.RevisionRead{Other: true}, bucket.RevisionRead{}
+
 		lost      = bucket.Lost{Expected: 8}
 		duplicate = bucket.Refused{Open: true, Duplicate: true}
 		busy      = bucket.Refused{Cause: bucket.Busy, Open: true, Expected: 8}
@@ -175,6 +183,34 @@ func TestStepsOfAWrite(t *testing.T) {
 			"key, info, read 9, absent"},
 		{"a match finds its own batch", match, results{mismatch, read{}, silent, bucket.RevisionRead{Own: true}},
 			"key, info, read 9, stored 9"},
+
+		{"a taken claim and one leader", claimedPut, results{claimed, sole}, "info, absent"},
+		{"a rival has the claim", claimedPut, results{claimed, silent, rival}, "info, read 5, absent"},
+		{"an earlier attempt has the claim", claimedPut, results{notLeader, waited, claimed, silent, own},
+			"wait, send, info, read 5, stored 5"},
+		{"a marker finds a rival's claim", claimedPut, results{full, silent, markerIsClaimed, rival},
+			"info, marker with ID, read 5, absent"},
+		{"a marker finds its own claim", claimedPut, results{full, silent, markerIsClaimed, own},
+			"info, marker with ID, read 5, stored 5"},
+		{"a marker takes the claim", claimedPut, results{duplicate, silent, marked}, "info, marker with ID, absent"},
+		{"a claim after the window", claimedPut,
+			results{notLeader, waited, later{}, claimed, silent, markerIsClaimed},
+			"wait, send, info, marker with ID, unknown"},
+		{"the claim's message is gone", claimedPut, results{claimed, silent, gone, markerIsClaimed, gone},
+			"info, read 5, marker with ID, read 5, unknown"},
+		{"it is gone, and the leader has a tenure", claimedPut, results{claimed, tenured, gone, marked, sole},
+			"info, read 5, marker, info 20, absent"},
+		{"a marker finds that it is gone", claimedPut, results{duplicate, tenured, markerIsClaimed, gone, marked, sole},
+			"info, marker with ID, read 5, marker, info 20, absent"},
+		{"a marker without the claim cancels nothing", claimedPut, results{claimed, tenured, gone, marked, silent},
+			"info, read 5, marker, info 20, unknown"},
+		{"it is gone, and a match has lost its place", claimedMatch, results{claimed, silent, gone, rival},
+			"info, read 5, read 9, absent"},
+		{"a lost attempt has the claim", claimedUpdate, results{lost, waited, claimed, own},
+			"wait, send, read 5, stored 5"},
+		{"a lost attempt may have had another claim", claimedUpdate,
+			results{lost, waited, claimed, rival, read{Holds: true, Revision: 8}, markerIsClaimed, rival},
+			"wait, send, read 5, key, marker with ID, read 5, unknown"},
 	} {
 		if got, want := play(test.write, test.results...), "send, "+test.want; got != want {
 			t.Errorf("%s:\n got %s\nwant %s", test.name, got, want)

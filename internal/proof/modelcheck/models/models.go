@@ -6,6 +6,8 @@
 package models
 
 import (
+	"encoding/binary"
+	"hash/maphash"
 	"slices"
 
 	"github.com/typedfold/fold/internal/proof/modelcheck"
@@ -36,6 +38,7 @@ func All() []modelcheck.Case {
 		fenceModels(),
 		firstFenceModels(),
 		twoLeadersModels(),
+		uniqueModels(),
 		electionModels(),
 		sessionModels(),
 		logStartModels(),
@@ -86,6 +89,7 @@ func Mutations() []modelcheck.Mutation {
 		fenceMutations(),
 		firstFenceMutations(),
 		twoLeadersMutations(),
+		uniqueMutations(),
 		electionMutations(),
 		sessionMutations(),
 		logStartMutations(),
@@ -109,4 +113,12 @@ func Mutations() []modelcheck.Mutation {
 		partingMutations(),
 		pageMutations(),
 	)
+}
+
+var stateSeed = maphash.MakeSeed()
+
+// encodeByHash encodes a state that has no pointers. The search keeps only 64 bits of an encoding anyway, and this is
+// much faster than fmt for a state with unexported fields of the product.
+func encodeByHash[S comparable](s S, out []byte) []byte {
+	return binary.LittleEndian.AppendUint64(out, maphash.Comparable(stateSeed, s))
 }

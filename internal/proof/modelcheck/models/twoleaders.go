@@ -1,7 +1,7 @@
 package models
 
 import (
-	"fmt"
+	"slices"
 	"time"
 
 	"github.com/typedfold/fold/internal/kv/bucket"
@@ -15,7 +15,7 @@ import (
 //
 // The reply to one attempt may be lost. The servers may then restart, and forget the IDs of overwritten messages.
 //
-// The writer takes exactly the steps that bucket.Write names.
+// The writer takes exactly the steps that bucket.Write names. twoleadersclaim.go adds the calls that have a claim.
 //
 // Not modelled: a key whose messages are removed during the call, a copy that is delayed beyond the duplicate window,
 // and a leader that forgets an ID although no reply was lost.
@@ -35,17 +35,18 @@ const (
 	tlPurge                    // removes the key's messages, and leaves no marker
 	tlOwn
 	tlMarker
+	tlElsewhere // another writer's message on another key
 )
 
 // tlEntry is a message of the log. The ith has revision i+1, and followed the key's revision after. id numbers the
-// call's IDs from 1, and is 0 for none.
+// call's IDs from 1, and is 0 for none. claim does the same for its claims.
 type tlEntry struct {
-	kind      tlKind
-	after, id uint8
+	kind             tlKind
+	after, id, claim uint8
 }
 
 // tlCopy is an attempt on its way to the current leader. It is zero if there is none.
-type tlCopy struct{ expect, id uint8 }
+type tlCopy struct{ expect, id, claim uint8 }
 
 type tlState struct {
 	log             [tlLog]tlEntry
@@ -56,7 +57,11 @@ type tlState struct {
 	late, lostOne   bool  // the window has passed; the reply to a marker was lost
 	lostReply       bool  // to an attempt
 	restartedAt     uint8 // the length of the log at the restart
+	// overwrittenAt is the length of the log when the other keys were written again. The current leader has never
+	// known the claims up to unknownTo, which the deposed one still knows.
+	overwrittenAt, unknownTo uint8
 
+	claim            uint8 // or 0
 	expect, sent, id uint8
 	flying           [tlAttempts]tlCopy
 	waiting          bool // for a reply to the last attempt
@@ -77,7 +82,13 @@ type tlWorld struct {
 	creates, fenced bool
 	// A server that deduplicates has no tenure here, as for a process that has started after a replica was killed.
 	deduplicates bool
-	forge        tlForge
+	// claims: the leader deduplicates the call by a claim. tenured gives the leader a tenure all the same.
+	claims, tenured bool
+	// unconditional is for a fenced call whose fence nobody checks.
+	unconditional bool
+	// lacks lists the actions that can't happen, which keeps a world small.
+	lacks []string
+	forge tlForge
 }
 
 type tlForge struct {
@@ -87,6 +98,8 @@ type tlForge struct {
 	unconfirmed, noID, noTenure bool
 	// stopsClock hides from the writer that the duplicate window has passed.
 	stopsClock bool
+	// result replaces any result.
+	result func(bucket.Result) bucket.Result
 }
 
 // Properties of the two-leaders model.
@@ -122,7 +135,11 @@ func (s *tlState) stored() (count int) {
 }
 
 // original returns the revision of the message by which a leader with the first n entries recognizes an ID, or 0.
-func (w *tlWorld) original(s *tlState, n, id uint8) uint8 {
+// In a world with claims, only the claim counts.
+func (w *tlWorld) original(s *tlState, n, id, claim uint8) uint8 {
+	if w.claims {
+		return w.claimedAt(s, n, claim, s.unknownTo)
+	}
 	for i := s.forgotten; i < n && w.deduplicates; i++ {
 		overwritten := s.log[i].kind == tlMarker || w.fenced || w.revision(s, s.restartedAt) != i+1
 		if forgot := i < s.restartedAt && overwritten; s.log[i].id == id && id != 0 && !forgot {
@@ -132,8 +149,8 @@ func (w *tlWorld) original(s *tlState, n, id uint8) uint8 {
 	return 0
 }
 
-func (w *tlWorld) store(s *tlState, kind tlKind, id uint8) {
-	s.log[s.n] = tlEntry{kind, w.revision(s, s.n), id}
+func (w *tlWorld) store(s *tlState, kind tlKind, id, claim uint8) {
+	s.log[s.n] = tlEntry{kind, w.revision(s, s.n), id, claim}
 	s.n++
 }
 
@@ -143,6 +160,9 @@ func (w *tlWorld) step(s *tlState, result bucket.Result) {
 	if s.late && !w.forge.stopsClock {
 		now = tlWindow
 	}
+	if w.forge.result != nil {
+		result = w.forge.result(result)
+	}
 	s.next = s.write.Step(result, now)
 }
 
@@ -151,10 +171,13 @@ func (w *tlWorld) next(s tlState, a tlAction) (tlState, bool) {
 	switch a.verb {
 	case "put", "delete", "purge":
 		kind := map[string]tlKind{"put": tlOther, "delete": tlDelete, "purge": tlPurge}[a.verb]
-		if ok = s.others > 0 && (kind == tlOther || w.creates) && (kind != tlPurge || s.sent == 0); ok {
+		mayWrite := s.others > 0 && !w.unconditional
+		if ok = mayWrite && (kind == tlOther || w.creates) && (kind != tlPurge || s.sent == 0); ok {
 			s.others--
-			w.store(&s, kind, 0)
+			w.store(&s, kind, 0, 0)
 		}
+	case tlClaimKey, tlClaimElsewhere, tlOverwrite, tlDeposeAfterRestart, tlDeposedHasClaim, tlDeposedProposesClaim:
+		ok = w.claims && w.nextWithClaims(&s, a.verb)
 	case "depose":
 		if ok = !s.wasDeposed; ok {
 			s.deposed, s.wasDeposed, s.old = true, true, s.n
@@ -183,7 +206,8 @@ func (w *tlWorld) next(s tlState, a tlAction) (tlState, bool) {
 	case "deposed refuses", "deposed is busy":
 		named, busy := w.revision(&s, s.old), a.verb == "deposed is busy"
 		proposes := named == s.expect && !busy // and then it never replies
-		if ok = s.waiting && s.atOld && !proposes && w.original(&s, s.old, s.id) == 0; ok {
+		recognizes := w.original(&s, s.old, s.id, s.claim) != 0 || w.claimedAt(&s, s.old, s.claim, 0) != 0
+		if ok = s.waiting && s.atOld && !proposes && !recognizes; ok {
 			s.refused = true
 			w.refuse(&s, named, busy)
 		}
@@ -198,15 +222,21 @@ func (w *tlWorld) next(s tlState, a tlAction) (tlState, bool) {
 func (w *tlWorld) arrive(s *tlState, attempt uint8, busy bool) {
 	c, heard := s.flying[attempt], s.waiting && attempt == s.sent-1
 	s.flying[attempt] = tlCopy{}
-	now, at := w.revision(s, s.n), w.original(s, s.n, c.id)
+	now, at := w.revision(s, s.n), w.original(s, s.n, c.id, c.claim)
 	if at == 0 && (busy || now != c.expect) {
 		if heard {
 			w.refuse(s, now, busy)
 		}
 		return
 	}
+	if at != 0 && w.claims {
+		if heard {
+			w.refuseClaim(s, at)
+		}
+		return
+	}
 	if at == 0 {
-		w.store(s, tlOwn, c.id)
+		w.store(s, tlOwn, c.id, c.claim)
 		at = s.n
 	}
 	if heard {
@@ -225,6 +255,11 @@ func (w *tlWorld) refuse(s *tlState, named uint8, busy bool) {
 	default:
 		r.Cause = bucket.Busy
 	}
+	w.reply(s, r)
+}
+
+// reply passes the refusal of the last attempt to the writer.
+func (w *tlWorld) reply(s *tlState, r bucket.Refused) {
 	if w.forge.refused != nil {
 		w.forge.refused(&r)
 	}
@@ -247,20 +282,26 @@ func (w *tlWorld) act(s *tlState, other bool) bool {
 		if a.NewID {
 			s.id++
 		}
-		s.flying[s.sent], s.waiting, s.atOld = tlCopy{s.expect, s.id}, true, s.deposed
+		s.flying[s.sent], s.waiting, s.atOld = tlCopy{s.expect, s.id, s.claim}, true, s.deposed
 		s.sent++
 	case bucket.Wait:
-		w.step(s, bucket.Waited{GivesUp: s.sent == tlAttempts})
+		renews := other && s.lostReply && s.claim == tlFirstClaim
+		if renews {
+			s.claim++
+		}
+		w.step(s, bucket.Waited{GivesUp: s.sent == w.attempts()})
+		return !other || renews
 	case bucket.ReadKey:
 		w.step(s, w.readKey(s, seen, a.ForProof))
 		return !other || s.deposed
 	case bucket.ReadRevision:
-		found := uint8(a.Revision) <= seen
-		own := found && s.log[a.Revision-1].kind == tlOwn
+		revision := uint8(a.Revision)
+		found := revision <= seen && !(w.claims && w.isGone(s, seen, revision))
+		own := found && s.log[revision-1].kind == tlOwn && s.log[revision-1].id == s.id
 		w.step(s, bucket.RevisionRead{Own: own, Other: found && !own})
 		return !other || s.deposed
 	case bucket.ReadInfo:
-		hasTenure := !w.deduplicates && !w.forge.noTenure
+		hasTenure := (!w.deduplicates || w.tenured) && !w.forge.noTenure
 		shows := !other || (hasTenure && a.Revision != 0)
 		w.step(s, bucket.InfoRead{SoleLeader: shows && !s.hadTwo, HasTenure: hasTenure})
 		return true
@@ -274,7 +315,7 @@ func (w *tlWorld) act(s *tlState, other bool) bool {
 
 // begin starts the call. Unless it creates, it expects what a leader with the first n entries has shown.
 func (w *tlWorld) begin(s *tlState, n uint8) {
-	s.id, s.write = 1, bucket.Write{OwnKey: !w.fenced}
+	s.id, s.write = 1, bucket.Write{OwnKey: !w.fenced, HasClaims: w.claims}
 	if w.deduplicates {
 		s.write.Window = tlWindow
 	}
@@ -321,13 +362,13 @@ func (w *tlWorld) mark(s *tlState, withID, loseReply bool) bool {
 	if loseReply && s.lostOne {
 		return false
 	}
-	var id uint8
+	var id, claim uint8
 	if withID && !w.forge.noID {
-		id = s.id
+		id, claim = s.id, s.claim
 	}
-	r := bucket.Marked{Revision: uint64(w.original(s, s.n, id))}
+	r := bucket.Marked{Revision: uint64(w.original(s, s.n, id, claim))}
 	if r.Duplicate = r.Revision != 0; !r.Duplicate {
-		w.store(s, tlMarker, id)
+		w.store(s, tlMarker, id, claim)
 		r.Revision = uint64(s.n)
 	}
 	if loseReply {
@@ -341,8 +382,12 @@ func (w *tlWorld) model() modelcheck.Model[tlState, tlAction] {
 	ends := func(s tlState, outcome bucket.Outcome) bool {
 		return s.next.Verb == bucket.Done && s.next.Outcome == outcome
 	}
+	first := tlState{log: [tlLog]tlEntry{{kind: tlOther}}, n: 1, others: tlRivals}
+	if w.claims {
+		first.claim = tlFirstClaim
+	}
 	return modelcheck.Model[tlState, tlAction]{
-		Name: w.name, Init: []tlState{{log: [tlLog]tlEntry{{kind: tlOther}}, n: 1, others: tlRivals}}, Next: w.next,
+		Name: w.name, Init: []tlState{first}, Next: w.next,
 		Actions: func(_ tlState, out []tlAction) []tlAction {
 			for _, verb := range []string{
 				"put", "delete", "purge", "depose", "step down", "the window passes", "deposed refuses",
@@ -354,9 +399,12 @@ func (w *tlWorld) model() modelcheck.Model[tlState, tlAction] {
 			for n := range uint8(tlAttempts) {
 				out = append(out, tlAction{"arrive", n}, tlAction{"arrive while busy", n})
 			}
-			return out
+			if w.claims {
+				out = append(out, tlClaimActions...)
+			}
+			return slices.DeleteFunc(out, func(a tlAction) bool { return slices.Contains(w.lacks, a.verb) })
 		},
-		Encode: func(s tlState, out []byte) []byte { return fmt.Append(out, s) },
+		Encode: encodeByHash[tlState],
 		Properties: []modelcheck.Property[tlState]{
 			modelcheck.Always(tlOnce, func(s tlState) bool { return s.stored() <= 1 }),
 			modelcheck.Always(tlNever, func(s tlState) bool {
@@ -366,11 +414,11 @@ func (w *tlWorld) model() modelcheck.Model[tlState, tlAction] {
 				return !ends(s, bucket.OutcomeStored) || s.log[s.next.Revision-1].kind == tlOwn
 			}),
 			modelcheck.Always(tlDefinite, func(s tlState) bool {
-				return !ends(s, bucket.OutcomeUnknown) || s.hadTwo || s.late || s.lostReply
+				return !ends(s, bucket.OutcomeUnknown) || s.hadTwo || s.late || s.lostReply || w.lacksProof(&s)
 			}),
 			modelcheck.Always(tlSettled, func(s tlState) bool {
 				isUpdate := w.deduplicates && !w.fenced && !w.creates
-				undisturbed := s.others == tlRivals && !s.late && s.sent < tlAttempts
+				undisturbed := s.others == tlRivals && !s.late && s.sent < w.attempts()
 				return !isUpdate || !undisturbed || !ends(s, bucket.OutcomeUnknown)
 			}),
 			modelcheck.Sometimes(tlRecovered, func(s tlState) bool {
@@ -398,7 +446,7 @@ func twoLeadersModels() (all []modelcheck.Case) {
 	// Without IDs nothing shows that a fenced put is stored.
 	fenced := tlFenced.withoutIDs()
 	all = append(all, modelcheck.CaseOf(fenced.model(), modelcheck.Options{Ignore: []string{tlRecovered}}))
-	return append(all, soleLeaderModels()...)
+	return slices.Concat(all, claimedWriteModels(), soleLeaderModels())
 }
 
 func twoLeadersMutations() (all []modelcheck.Mutation) {
@@ -425,5 +473,5 @@ func twoLeadersMutations() (all []modelcheck.Mutation) {
 	add(tlFenced, "a put is repeated after a lost reply", tlOnce, guarded(tlWindow))
 	add(tlCreate, "any delete marker predates the call", tlOnce,
 		tlForge{begin: func(w *bucket.Write) { w.After = tlLog }})
-	return append(all, soleLeaderMutations()...)
+	return slices.Concat(all, claimedWriteMutations(), soleLeaderMutations())
 }

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -105,7 +105,7 @@ func ifKeptChanged(claims *bucket.Claims, err error) error {
 	return err
 }
 
-func (l bulkLog) Memo() *sync.Map { return &l.b.memo }
+func (l bulkLog) Memo() *atomic.Value { return &l.b.memo }
 
 func (l bulkLog) ClaimTerms() bucket.ClaimTerms {
 	s := l.b.stream.Settings.Load()

@@ -133,7 +133,8 @@ func (c *claimant) prepareContest(ctx context.Context, attempt int, claims *buck
 	c.isContested = true
 	if claims.HaveEnded() {
 		// After an outage the next attempt is in time. On a slow link none is, and a late write is better than none.
-		if c.late++; c.late >= 2 {
+		c.late++
+		if c.late >= 2 {
 			c.slack = 2 * took
 		}
 		return nil
@@ -151,7 +152,8 @@ func (c *claimant) sortValues() {
 	for i := range c.values {
 		v := &c.values[i]
 		op := &c.ops[v.at]
-		if v.isChecked = false; op.AllowsDuplicates {
+		v.isChecked = false
+		if op.AllowsDuplicates {
 			continue
 		}
 		if i == 0 || c.values[i-1].at != v.at {
@@ -166,7 +168,8 @@ func (c *claimant) sortValues() {
 		isBusy := (wasBusy || c.misses[op.Key] >= busyMisses) && !c.hasMatch
 		switch {
 		case !until.IsZero() && c.takers[v.Tuple] == 1:
-			if c.shared = append(c.shared, op.Key); c.sharedUntil.IsZero() || until.Before(c.sharedUntil) {
+			c.shared = append(c.shared, op.Key)
+			if c.sharedUntil.IsZero() || until.Before(c.sharedUntil) {
 				c.sharedUntil = until
 			}
 		case isKept && !isBusy:
@@ -248,7 +251,8 @@ func (c *claimant) readAgain(ctx context.Context) error {
 		c.reread, c.misses = map[string]unique.Row{}, map[string]int{}
 	}
 	for i, key := range keys {
-		if c.reread[key] = rows[i]; rows[i].Revision != c.keeps[key] {
+		c.reread[key] = rows[i]
+		if rows[i].Revision != c.keeps[key] {
 			c.misses[key]++
 		}
 		if c.checked != nil { // the caller has not checked a value that the row had

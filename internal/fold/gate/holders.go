@@ -25,7 +25,8 @@ func (c *claimant) findHolders(ctx context.Context, attempt *unique.Attempt) err
 	c.queryValues()
 	c.twins, c.holders = nil, nil
 	for _, q := range c.queries {
-		if q.Spelled = nil; len(q.Tuples) == 0 {
+		q.Spelled = nil
+		if len(q.Tuples) == 0 {
 			continue
 		}
 		if err := c.findHoldersIn(ctx, attempt, q); err != nil {

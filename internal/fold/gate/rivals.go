@@ -189,7 +189,8 @@ func (a *admission) queryValues() {
 		q.Tuples = nil
 	}
 	for _, v := range a.values {
-		if q := a.queryOf(&a.ops[v.at]); v.isChecked {
+		if v.isChecked {
+			q := a.queryOf(&a.ops[v.at])
 			q.Tuples = append(q.Tuples, []byte(v.Tuple))
 		}
 	}

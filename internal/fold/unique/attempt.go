@@ -2,6 +2,7 @@ package unique
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -82,7 +83,8 @@ func (m *Memo) Begin(ctx context.Context, wants []Want, o Options) (*Attempt, er
 	a.addTakings(wants)
 
 	needsShare := slices.ContainsFunc(wants, func(w Want) bool { return w.AsShare })
-	if !o.IsContested && !needsShare {
+	// While a replica is silent, it may be impossible to prove that a refused row is not stored. A probe needs no proof.
+	if !o.IsContested && !needsShare && !m.log.MayHaveTwoLeaders() {
 		a.assignRows()
 		return a, nil
 	}
@@ -113,7 +115,11 @@ func (a *Attempt) addTakings(wants []Want) {
 	epochs, now := a.memo.epochs, a.clock.now()
 	present := epochs.At(now)
 	oldest := max(epochs.Oldest(a.Head.ServerTime), present-1)
-	a.until = time.Now().Add(epochs.Start(present + 1).Sub(now))
+	end := epochs.Start(present + 1)
+	if oldest < present { // the leader soon forgets that chain
+		end = epochs.Start(present).Add(2 * epochs.Flight())
+	}
+	a.until = time.Now().Add(end.Sub(now))
 	for _, want := range wants {
 		for epoch := oldest; epoch <= present; epoch++ {
 			a.takings = append(a.takings, &taking{Want: want, chain: epochs.Chain(a.memo.bucket, want.Tuple, epoch)})
@@ -146,10 +152,12 @@ func (a *Attempt) assignRows() {
 func (a *Attempt) followChains(ctx context.Context) error {
 	err := each(a.takings, func(t *taking) error { return a.follow(ctx, t) })
 	if err == nil {
+		a.spreadShares()
 		a.assignRows()
 		err = a.judgeLinks(ctx)
 	}
-	if a.isBlind = errors.Is(err, bucket.ErrNoMarkers); err != nil && !a.isBlind {
+	a.isBlind = errors.Is(err, bucket.ErrNoMarkers)
+	if err != nil && !a.isBlind {
 		return err
 	}
 
@@ -166,6 +174,19 @@ func (a *Attempt) followChains(ctx context.Context) error {
 	return err
 }
 
+// spreadShares makes a value's claims shares in both epochs if one is, since later puts rely on both.
+func (a *Attempt) spreadShares() {
+	isShared := map[Want]bool{}
+	for _, t := range a.takings {
+		if t.AsShare {
+			isShared[Want{Key: t.Key, Tuple: t.Tuple}] = true
+		}
+	}
+	for _, t := range a.takings {
+		t.AsShare = isShared[Want{Key: t.Key, Tuple: t.Tuple}]
+	}
+}
+
 // follow finds the last message of a chain. It skips the part that this process knows.
 func (a *Attempt) follow(ctx context.Context, t *taking) error {
 	for {
@@ -177,8 +198,11 @@ func (a *Attempt) follow(ctx context.Context, t *taking) error {
 			break
 		}
 		if t.first != 0 {
-			t.last, t.own = next, bucket.Link{}
-		} else if t.position = a.memo.position(t.chain); t.first != next {
+			t.position = position{first: t.first, last: next}
+			continue
+		}
+		t.position = a.memo.position(t.chain)
+		if t.first != next {
 			t.position = position{first: next, last: next}
 		}
 	}
@@ -187,7 +211,8 @@ func (a *Attempt) follow(ctx context.Context, t *taking) error {
 	}
 
 	a.memo.notePosition(t.chain, t.position)
-	if t.link = t.own; t.link.Note == "" {
+	t.link = t.own
+	if t.link.Note == "" {
 		var err error
 		if t.link, err = a.memo.log.Link(ctx, t.last, t.chain.Stripe()); err != nil {
 			return err
@@ -202,7 +227,10 @@ func (a *Attempt) judgeLinks(ctx context.Context) error {
 	err := each(a.takings, func(t *taking) error {
 		switch a.memo.epochs.Judge(t.link, t.note, a.clock.now()) {
 		case Reuse:
-			t.isReused = true
+			if !t.ownSent.IsZero() { // it may have been stored long before its acknowledgement came
+				t.link.Time = t.ownSent
+			}
+			t.isReused = a.memo.epochs.Judge(t.link, t.note, a.clock.now()) == Reuse
 		case Wait:
 			return errBlocked
 		case SettleRow:
@@ -262,7 +290,7 @@ func (a *Attempt) Claim(ctx context.Context) (*bucket.Claims, error) {
 		return nil, err
 	}
 	for _, t := range a.takings {
-		if t.AsShare && !a.HasMatch {
+		if t.AsShare && !a.HasMatch && err == nil {
 			a.memo.noteShare(t.Key, t.Tuple, a.until)
 		}
 	}
@@ -291,11 +319,8 @@ func (a *Attempt) reserve(ctx context.Context, takings []*taking) error {
 	store := func(t *taking) error {
 		revision, err := a.memo.log.Reserve(ctx, t.reservation())
 		if err == nil {
-			p := position{first: t.first, last: revision, own: bucket.Link{Note: t.note, Time: sent}}
-			if p.first == 0 {
-				p.first = revision
-			}
-			a.memo.notePosition(t.chain, p)
+			own := bucket.Link{Note: t.note, Time: a.clock.now()}
+			a.memo.notePosition(t.chain, position{cmp.Or(t.first, revision), revision, own, sent})
 		}
 		return err
 	}

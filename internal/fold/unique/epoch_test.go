@@ -13,7 +13,7 @@ var epochs = unique.Epochs{Created: 1_700_000_000_123_456_789, Window: 2 * time.
 
 // Writers of different releases exclude each other only if they derive the same claims, so these must never change.
 // They were computed with Python's hashlib.
-func TestBytesOfAClaim(t *testing.T) {
+func TestFormatOfClaims(t *testing.T) {
 	for _, test := range []struct {
 		bucket, tuple string
 		epoch         int64

@@ -9,7 +9,7 @@ import (
 )
 
 // Other releases read this note, so it must never change. It was computed with Python's hashlib.
-func TestBytesOfAShareNote(t *testing.T) {
+func TestFormatOfShares(t *testing.T) {
 	if got, want := unique.ShareNote("users.ada"), "row FJGhX17p-TTbf-zrGjbOTA"; got != want {
 		t.Errorf("got the note %q, want %q", got, want)
 	}

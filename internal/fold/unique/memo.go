@@ -29,8 +29,6 @@ type Memo struct {
 	shares map[Want]*share
 }
 
-type memoKey struct{}
-
 // MemoOf returns that of a bucket, or nil if the bucket can't have claims. It sends no request.
 func MemoOf(log bucket.ClaimLog, name string) *Memo {
 	terms := log.ClaimTerms()
@@ -38,16 +36,13 @@ func MemoOf(log bucket.ClaimLog, name string) *Memo {
 		return nil
 	}
 	for {
-		stored, _ := log.Memo().Load(memoKey{})
+		stored := log.Memo().Load()
 		if m, ok := stored.(*Memo); ok && m.terms == terms {
 			return m
 		}
 		m := &Memo{log: log, bucket: name, terms: terms, reading: newTurn()}
 		m.epochs = Epochs{Created: terms.Created, Window: terms.Window}
-		if stored != nil {
-			log.Memo().CompareAndDelete(memoKey{}, stored)
-		}
-		if _, isTaken := log.Memo().LoadOrStore(memoKey{}, m); !isTaken {
+		if log.Memo().CompareAndSwap(stored, m) {
 			return m
 		}
 	}
@@ -117,7 +112,9 @@ func (m *Memo) recentClock(ctx context.Context) (*clock, error) {
 type position struct {
 	first, last uint64
 	// own is the last message if it is a reservation of this process. A later one soon overwrites it in the bucket.
-	own bucket.Link
+	// Its time is that of the acknowledgement, and ownSent is when it was sent.
+	own     bucket.Link
+	ownSent time.Time
 }
 
 func (m *Memo) position(c Chain) position {

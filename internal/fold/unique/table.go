@@ -200,7 +200,8 @@ func IsLasting(err error) bool {
 func (l *Listing) note(u *kv.Update) {
 	for _, v := range l.values[u.Key] {
 		keys := slices.DeleteFunc(l.keys[v.Tuple], func(key string) bool { return key == u.Key })
-		if l.keys[v.Tuple] = keys; len(keys) == 0 {
+		l.keys[v.Tuple] = keys
+		if len(keys) == 0 {
 			delete(l.keys, v.Tuple)
 		}
 	}

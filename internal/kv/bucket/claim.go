@@ -3,7 +3,7 @@ package bucket
 import (
 	"context"
 	"errors"
-	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/typedfold/fold/runtime/kv"
@@ -122,5 +122,7 @@ type ClaimLog interface {
 	// before the next question.
 	AskNode(ctx context.Context, group string, question []byte) (answer []byte, pause time.Duration)
 	// Memo holds what the writers of this process share about claims.
-	Memo() *sync.Map
+	Memo() *atomic.Value
+	// MayHaveTwoLeaders is that of bulk.Log.
+	MayHaveTwoLeaders() bool
 }

@@ -101,6 +101,9 @@ func (w *world) check(t *testing.T, s step, want outcome, costs *costTable) {
 		bound = shortBound
 	}
 	r := w.newRun(t, s, bound)
+	if slices.Contains(w.flags, "--max-age") {
+		r.giveUpEvictedRows()
+	}
 	defer func() {
 		if err := r.close(); err != nil {
 			t.Error(err)

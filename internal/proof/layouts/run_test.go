@@ -162,6 +162,14 @@ func (r *run) command(args ...string) (string, error) {
 	return r.fold(r.ctx, args...)
 }
 
+// giveUpEvictedRows lets new nodes start, although those of an earlier step have kept rows and are gone.
+func (r *run) giveUpEvictedRows() {
+	_, err := r.command("confirm", "--bucket", edge, "--yes")
+	if err != nil && !strings.Contains(err.Error(), "no node has recorded that it keeps evicted rows") {
+		r.t.Fatal(err)
+	}
+}
+
 // await waits until ok returns true.
 func (r *run) await(what string, ok func() bool) error {
 	if err := testkit.Poll(r.ctx, ok); err != nil {

@@ -167,31 +167,31 @@ func (r *servedRows) Value(key string) *kv.Update {
 
 func (r *servedRows) Follows(x *index.Table, prefix string) bool {
 	log, _ := r.f.follower.Reading()
-	hasTable := slices.ContainsFunc(r.f.sink.tables, func(t *table) bool { return t.indexes == x })
-	return hasTable && r.f.o.Scope.Contains(prefix) && !log.Filtered
+	i := slices.IndexFunc(r.f.sink.tables, func(t *table) bool { return t.indexes == x })
+	if i < 0 {
+		return false
+	}
+	_, err := r.f.sink.tables[i].live()
+	return err == nil && r.f.o.Scope.Contains(prefix) && !log.Filtered
 }
 
-// A write waits nodeWait for its fold before it lists what that lacks, and longNodeWait if that is too much.
-const nodeWait, longNodeWait = 200 * time.Millisecond, 30 * time.Second
+// nodeWait is how long a write waits for its fold, before it lists what that lacks.
+const nodeWait = 200 * time.Millisecond
 
-func (r *servedRows) Settled(ctx context.Context, head kv.LogInfo, insists bool) (_ uint64, canWait bool) {
+func (r *servedRows) Settled(ctx context.Context, head kv.LogInfo) (uint64, bool) {
 	f, logs := r.f, r.f.logs()
 	isSameLog := logs.Rows == logs.Bucket && (f.follower.IsMirror() || f.follower.Follows(head))
 	if !isSameLog {
 		return 0, false
 	}
 
-	canWait, patience := runningCallOf(ctx) == nil, nodeWait
-	if insists {
-		patience = longNodeWait
-	}
-	if canWait && f.follower.Status().Settled < head.Last && (insists || f.slowCall() == nil) {
-		ctx, cancel := context.WithTimeout(ctx, patience)
+	if f.follower.Status().Settled < head.Last && runningCallOf(ctx) == nil && f.slowCall() == nil {
+		ctx, cancel := context.WithTimeout(ctx, nodeWait)
 		defer cancel()
 		defer f.follower.SkipWindows(ctx)()
 		_ = f.follower.WaitSettled(ctx, head.Last) // the result shows a failure
 	}
-	return f.follower.Status().Settled, canWait
+	return f.follower.Status().Settled, true
 }
 
 // Rivals finds none in a store that fails, since a node with a broken disk must still be able to write.
@@ -313,6 +313,9 @@ func (f *Fold) awaitCurrent(ctx context.Context, revision uint64) error {
 	defer f.follower.SkipWindows(ctx)()
 	if logs := f.logs(); logs.Loading || logs.Rows != logs.Bucket {
 		return errors.New("the node does not follow the bucket")
+	}
+	if f.follower.Status().Settled < revision && f.slowCall() != nil {
+		return errors.New("the node is waiting for a hook")
 	}
 	if err := f.follower.WaitSettled(ctx, revision); err != nil {
 		return fmt.Errorf("wait for revision %d: %w", revision, err)

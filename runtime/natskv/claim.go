@@ -11,8 +11,10 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/kv/bucket"
+	"github.com/typedfold/fold/internal/kv/bulk"
 	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/internal/nats/kvstream"
 	"github.com/typedfold/fold/internal/nats/kvwatch"
@@ -117,8 +119,12 @@ func (l bulkLog) ClaimTerms() bucket.ClaimTerms {
 	}
 }
 
+func (l bulkLog) RenewTerms(ctx context.Context) error {
+	return l.b.stream.Require(ctx, func(*jetstream.StreamConfig) error { return nil })
+}
+
 // ConfirmedHead differs from [Bucket.Head] in that it stores a marker only while a replica is silent.
-func (l bulkLog) ConfirmedHead(ctx context.Context) (kv.LogInfo, error) {
+func (l bulkLog) ConfirmedHead(ctx context.Context, match *uint64) (kv.LogInfo, error) {
 	b := l.b
 	ctx, cancel := b.stream.Deadline(ctx)
 	defer cancel()
@@ -127,7 +133,8 @@ func (l bulkLog) ConfirmedHead(ctx context.Context) (kv.LogInfo, error) {
 	}
 
 	info, err := b.stream.ReadSettings(ctx)
-	if err == nil && info.Config.Replicas > 1 && jsclient.UnanimousLeader(info) == "" {
+	mayBeStale := err == nil && info.Config.Replicas > 1 && jsclient.UnanimousLeader(info) == ""
+	if mayBeStale && (match == nil || info.State.LastSeq < *match) {
 		var marker uint64
 		for marker, err = b.storeProof(ctx); err == nil; err = backoff.Sleep(ctx, kvstream.WriteWaitFirst) {
 			if info, err = b.stream.ReadSettings(ctx); err != nil || info.State.LastSeq >= marker {
@@ -239,7 +246,7 @@ func (l bulkLog) Link(ctx context.Context, revision uint64, stripe int) (bucket.
 const fewMessages, mostMessages = 4, 256
 
 func (l bulkLog) Since(
-	ctx context.Context, prefix string, after uint64, head kv.LogInfo, visit func(*kv.Update) bool,
+	ctx context.Context, prefix string, after uint64, head kv.LogInfo, visit func(*kv.Update),
 ) error {
 	if after >= head.Last {
 		return nil
@@ -258,9 +265,12 @@ func (l bulkLog) Since(
 	if after >= head.First && after != 0 {
 		req.After = kv.CursorAt(after)
 	}
-	err = l.b.watches.ListFrom(ctx, req, "", kvwatch.Entries, visit)
+	err = l.b.watches.ListFrom(ctx, req, "", kvwatch.Entries, func(u *kv.Update) bool {
+		visit(u)
+		return true
+	})
 	if errors.As(err, new(*kv.ExpiredError)) { // all that is left is newer
-		err = l.b.watches.List(ctx, scope, kvwatch.Entries, visit)
+		err = l.List(ctx, bulk.Listing{Scope: scope}, visit)
 	}
 	if !l.IsDenied(err) && jsclient.Code(err) != jsclient.CodeConsumerLimit {
 		return err
@@ -275,7 +285,7 @@ func (l bulkLog) Since(
 // readSingly is Since without a consumer. It must reach the end of the log, since a key that is written again moves
 // there. It returns false if that takes more than limit reads.
 func (l bulkLog) readSingly(
-	ctx context.Context, prefix string, after uint64, limit int, visit func(*kv.Update) bool,
+	ctx context.Context, prefix string, after uint64, limit int, visit func(*kv.Update),
 ) (isDone bool, _ error) {
 	for range limit {
 		e, err := l.b.entryBy(ctx, jsclient.MsgGetRequest{Seq: after + 1, NextFor: l.b.stream.Prefix + prefix + ">"})
@@ -284,9 +294,8 @@ func (l bulkLog) readSingly(
 			return true, nil
 		case err != nil:
 			return false, err
-		case !visit(&e.Update):
-			return true, nil
 		}
+		visit(&e.Update)
 		after = e.Version.Seq()
 	}
 	return false, nil

@@ -1,6 +1,7 @@
 package gate
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -45,15 +46,15 @@ func memoOf(ctx context.Context, b kv.Bucket) (*unique.Memo, error) {
 // claimant makes the attempts of one write, or of one part of a plan.
 type claimant struct {
 	*admission
-	own      *claims.Write // may be nil
-	hasMatch bool
+	own   *claims.Write // may be nil
+	match *uint64
 	// checked is nil unless the caller has checked the values itself.
 	checked *checked
 	// next, if not nil, returns the operations for another attempt, since some of a part may be stored.
 	next func() *admission
 
 	isContested bool
-	// reread has the rows whose revision a put has missed, and misses counts how often.
+	// reread has the rows that an attempt has read. misses counts how often a put has missed a row's revision.
 	reread map[string]unique.Row
 	misses map[string]int
 	// late counts the attempts that have outlasted their claims. slack is how long the next one may do so.
@@ -80,7 +81,7 @@ func (c *claimant) write(ctx context.Context, send Send) (last kv.Version, err e
 
 		switch {
 		case err == nil:
-			c.noteWritten(last.Seq())
+			c.noteWritten(claims, last.Seq())
 			return last, nil
 		case errors.Is(err, kv.ErrOutcomeUnknown):
 			return last, err
@@ -89,7 +90,7 @@ func (c *claimant) write(ctx context.Context, send Send) (last kv.Version, err e
 		case time.Since(began) > claimPatience:
 			return last, err
 		case errors.Is(err, bucket.ErrRowChanged):
-			err = c.readAgain(ctx)
+			err = c.readRows(ctx, slices.Collect(maps.Keys(c.keeps)))
 		case errors.Is(err, bucket.ErrClaimed):
 			err = c.prepareContest(ctx, attempt, claims, time.Since(attemptAt))
 		default:
@@ -122,9 +123,9 @@ func (c *claimant) mayPassWithout(ctx context.Context, err error) bool {
 	origin, _ := bulk.OriginOf(ctx, c.Bucket) // the write has just found it
 	nats, ok := origin.(bulk.Bucket)
 	isFull := ok && (nats.Bulk().IsFull(err) || nats.Bulk().IsAccountFull(err))
-	hasMarkersInside := c.hasMatch && errors.As(err, new(*kv.BatchSizeError))
+	hasFurtherMessages := errors.As(err, new(*kv.BatchSizeError)) // markers, or the check of a fence
 	isUnsupported := len(c.keeps) > 0 && errors.As(err, new(*kv.UnsupportedError))
-	return isFull || hasMarkersInside || isUnsupported || errors.Is(err, bucket.ErrTooLarge)
+	return isFull || hasFurtherMessages || isUnsupported || errors.Is(err, bucket.ErrTooLarge)
 }
 
 // prepareContest follows an attempt whose claims have failed. Those are nil if it was not sent.
@@ -165,7 +166,7 @@ func (c *claimant) sortValues() {
 			continue
 		}
 		until, wasBusy := c.memo.Share(op.Key, v.Tuple)
-		isBusy := (wasBusy || c.misses[op.Key] >= busyMisses) && !c.hasMatch
+		isBusy := (wasBusy || c.misses[op.Key] >= busyMisses) && c.match == nil
 		switch {
 		case !until.IsZero() && c.takers[v.Tuple] == 1:
 			c.shared = append(c.shared, op.Key)
@@ -214,23 +215,39 @@ func (a *admission) follows(x *index.Table, prefix string) bool {
 	return ok && own.Follows(x, prefix)
 }
 
-// noteWritten remembers the rows that no node of this process will have. last is the revision of the last operation.
-func (c *claimant) noteWritten(last uint64) {
-	if len(c.ops) != 1 || c.next != nil {
-		return
-	}
-	if op := &c.ops[0]; op.Table.Schema.Owner == nil && !c.follows(op.Indexes, op.Key) { // a session may leave a write out
-		row := unique.Row{Revision: last}
-		for _, v := range c.values {
-			row.Values = append(row.Values, v.Value)
+// noteWritten remembers what the next write would have to read. last is the revision of the last operation.
+func (c *claimant) noteWritten(claims *bucket.Claims, last uint64) {
+	for i := range c.ops {
+		op := &c.ops[i]
+		if !op.Indexes.HasUnique() || op.Table.Schema.Owner != nil { // a session may leave a write out
+			continue
 		}
-		c.memo.Table(op.Indexes, op.Table.Schema).NoteWritten(op.Key, row)
+		if id := claims.Of(op.Key).ID; id != "" {
+			c.memo.NoteRow(id)
+		}
+		if isSingle := len(c.ops) == 1 && c.next == nil; isSingle && !c.follows(op.Indexes, op.Key) {
+			row := unique.Row{Revision: last}
+			for _, v := range c.values {
+				row.Values = append(row.Values, v.Value)
+			}
+			c.memo.Table(op.Indexes, op.Table.Schema).NoteWritten(op.Key, row)
+		}
 	}
 }
 
-// readAgain reads the rows whose revisions the last attempt has expected.
-func (c *claimant) readAgain(ctx context.Context) error {
-	keys := slices.Collect(maps.Keys(c.keeps))
+// unreadPuts returns the keys of the puts that want a claim, although their rows may have the value already.
+func (c *claimant) unreadPuts() (keys []string) {
+	for _, want := range c.wants {
+		op := &c.ops[c.byKey[want.Key]]
+		if _, isRead := c.reread[op.Key]; !isRead && op.Old == nil && op.Kind != kv.BatchCreate {
+			keys = append(keys, op.Key)
+		}
+	}
+	return slices.Compact(keys)
+}
+
+// readRows adds some rows to reread.
+func (c *claimant) readRows(ctx context.Context, keys []string) error {
 	rows := make([]unique.Row, len(keys))
 	reads, ctx := errgroup.WithContext(ctx)
 	reads.SetLimit(oldReads)
@@ -252,11 +269,13 @@ func (c *claimant) readAgain(ctx context.Context) error {
 	}
 	for i, key := range keys {
 		c.reread[key] = rows[i]
-		if rows[i].Revision != c.keeps[key] {
-			c.misses[key]++
+		expected := c.keeps[key]
+		if expected == 0 || expected == rows[i].Revision {
+			continue
 		}
+		c.misses[key]++
 		if c.checked != nil { // the caller has not checked a value that the row had
-			c.checked.upTo = min(c.checked.upTo, c.keeps[key])
+			c.checked.upTo = min(c.checked.upTo, expected)
 		}
 	}
 	return nil
@@ -292,7 +311,7 @@ func (c *claimant) claim(ctx context.Context) (*bucket.Claims, error) {
 
 func (c *claimant) claimWanted(ctx context.Context) (*bucket.Claims, error) {
 	first := &c.values[slices.IndexFunc(c.values, func(v uniqueValue) bool { return v.isChecked })]
-	attempt, err := c.memo.Begin(ctx, c.wants, unique.Options{IsContested: c.isContested, HasMatch: c.hasMatch})
+	attempt, err := c.memo.Begin(ctx, c.wants, unique.Options{IsContested: c.isContested, Match: c.match})
 	if err != nil {
 		return nil, c.failCheck(first, err)
 	}
@@ -304,14 +323,14 @@ func (c *claimant) claimWanted(ctx context.Context) (*bucket.Claims, error) {
 	}
 	if attempt.IsBlocked {
 		clear(c.misses) // an existing duplicate may be what has the share, and a condition needs none
-		return nil, c.failCheck(first, bucket.ErrClaimed)
+		return nil, c.failCheck(first, cmp.Or(c.readRows(ctx, c.unreadPuts()), bucket.ErrClaimed))
 	}
 
 	claims, err := attempt.Claim(ctx)
 	if err != nil {
 		return nil, c.failCheck(first, err)
 	}
-	if !attempt.HasShares() && len(c.shared) == 0 && !c.hasMatch && c.next == nil {
+	if !attempt.HasShares() && len(c.shared) == 0 && c.match == nil && c.next == nil {
 		claims.Renew = c.renew
 	}
 	return claims, nil

@@ -49,8 +49,8 @@ type Gate struct {
 type Send func(ctx context.Context) (last kv.Version, _ error)
 
 // Write applies the rules to operations that are stored together, and sends them. A refusal is a *kv.BatchError, or
-// several of them. hasMatch is true for a batch that expects the bucket's last revision.
-func (g Gate) Write(ctx context.Context, ops []Op, hasMatch bool, send Send) (last kv.Version, err error) {
+// several of them. match is that of kv.Batch.
+func (g Gate) Write(ctx context.Context, ops []Op, match *uint64, send Send) (last kv.Version, err error) {
 	a := &admission{Gate: g, ops: ops, mayClaim: true}
 	pass, err := a.admit(ctx)
 	if err != nil {
@@ -60,7 +60,7 @@ func (g Gate) Write(ctx context.Context, ops []Op, hasMatch bool, send Send) (la
 	if a.memo == nil {
 		return send(ctx)
 	}
-	return (&claimant{admission: a, own: pass.claim, hasMatch: hasMatch}).write(ctx, send)
+	return (&claimant{admission: a, own: pass.claim, match: match}).write(ctx, send)
 }
 
 // Admit applies the rules to the operations of a plan. Each error is a *kv.BatchError, or several of them. After a
@@ -202,9 +202,9 @@ type OwnRows interface {
 	Value(key string) *kv.Update
 	// Follows reports whether the node has some indexes, and gets all writes under a prefix.
 	Follows(x *index.Table, prefix string) bool
-	// Settled waits for the node to settle head, and returns the revision that it has settled. That is 0 if its rows are
-	// of another log. The wait is brief unless the caller insists. A hook can't wait at all.
-	Settled(ctx context.Context, head kv.LogInfo, insists bool) (_ uint64, canWait bool)
+	// Settled waits briefly for the node to settle head, and returns the revision that it has settled. It returns false
+	// if the node's rows are of another log.
+	Settled(ctx context.Context, head kv.LogInfo) (uint64, bool)
 }
 
 // Served is a row of a node.

@@ -3,7 +3,6 @@ package gate
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"maps"
 	"slices"
 
@@ -38,42 +37,38 @@ func (c *claimant) findHolders(ctx context.Context, attempt *unique.Attempt) err
 
 func (c *claimant) findHoldersIn(ctx context.Context, attempt *unique.Attempt, q *Query) error {
 	head, table := attempt.Head, c.memo.Table(q.Indexes, q.Table.Schema)
-	own, _ := c.Rows.(OwnRows)
-	isWhole := c.follows(q.Indexes, q.Table.Schema.Prefix())
+	if c.checked != nil && c.checked.upTo >= head.Last {
+		return c.addServed(ctx, q)
+	}
 
 	var known uint64
-	var canWait bool
-	switch {
-	case c.checked != nil && c.checked.upTo >= head.Last:
-		return c.addServed(ctx, q)
-	case isWhole:
-		known, canWait = own.Settled(ctx, head, false) // before the index is read
+	isWhole := c.follows(q.Indexes, q.Table.Schema.Prefix())
+	if isWhole {
+		known, isWhole = c.Rows.(OwnRows).Settled(ctx, head) // before the index is read
 	}
 	if c.checked != nil {
-		return unlessLasting(c.addListed(ctx, c.checkedListing(q), max(known, c.checked.upTo), attempt, q))
+		return unlessLasting(c.addListed(ctx, c.checkedListing(q), max(known, c.checked.upTo), false, attempt, q))
 	}
 	if !isWhole {
 		if isAnswered, err := c.addAnswered(ctx, table, head.Last, q); isAnswered || err != nil {
 			return err
 		}
 	}
-
-	err := c.addListed(ctx, table.Listing, known, attempt, q)
-	switch {
-	case !unique.IsLasting(err):
-		return err
-	case canWait && known != 0:
-		if known, _ = own.Settled(ctx, head, true); known < head.Last {
-			return fmt.Errorf("this node has settled revision %d, and must first reach %d", known, head.Last)
+	if c.Rows == nil {
+		if err := c.memo.RenewTerms(ctx); err != nil {
+			return err
 		}
-		return c.addServed(ctx, q)
 	}
 
+	err := c.addListed(ctx, table.Listing, known, !isWhole, attempt, q)
+	if !unique.IsLasting(err) {
+		return err
+	}
 	if c.Warn != nil && !table.HasWarned.Swap(true) {
 		c.Warn(q.Table.Name, err)
 	}
 	recent := c.memo.NewListing(q.Indexes, q.Table.Schema)
-	return unlessLasting(c.addListed(ctx, recent, attempt.Unclaimed, attempt, q))
+	return unlessLasting(c.addListed(ctx, recent, attempt.Unclaimed, false, attempt, q))
 }
 
 func (c *claimant) checkedListing(q *Query) *unique.Listing {
@@ -97,9 +92,9 @@ func (a *admission) addServed(ctx context.Context, q *Query) error {
 
 // addListed is like addServed, but also adds the holders that were written after a revision.
 func (c *claimant) addListed(
-	ctx context.Context, l *unique.Listing, after uint64, attempt *unique.Attempt, q *Query,
+	ctx context.Context, l *unique.Listing, after uint64, isLimited bool, attempt *unique.Attempt, q *Query,
 ) error {
-	listed, listErr := l.Holders(ctx, after, attempt.Head, q.Tuples)
+	listed, listErr := l.Holders(ctx, after, attempt.Head, q.Tuples, isLimited)
 	for tuple, keys := range listed {
 		for _, key := range keys {
 			c.addRival(Rival{Key: key, Tuple: []byte(tuple)})

@@ -35,8 +35,9 @@ type Want struct {
 type Options struct {
 	// IsContested is true if a claim of an earlier attempt has failed.
 	IsContested bool
-	// HasMatch is true for a batch that any other message would fail, so that its markers must be part of it.
-	HasMatch bool
+	// Match, if not nil, is the last revision that a batch expects. Any other message would fail the batch, so its
+	// markers must be part of it.
+	Match *uint64
 }
 
 // Attempt gets the claims for one attempt at a write. The caller checks the values between Begin and Claim.
@@ -75,7 +76,7 @@ func (t *taking) id() string { return t.chain.After(t.last) }
 // Begin finds the claims. Unless the attempt is contested, it takes each for the first of its chain, and sends at most
 // one request in each epoch.
 func (m *Memo) Begin(ctx context.Context, wants []Want, o Options) (*Attempt, error) {
-	c, err := m.clockFor(ctx, len(wants))
+	c, err := m.clockFor(ctx, len(wants), o.Match)
 	if err != nil {
 		return nil, err
 	}
@@ -92,8 +93,8 @@ func (m *Memo) Begin(ctx context.Context, wants []Want, o Options) (*Attempt, er
 }
 
 // clockFor returns a recent clock for a write with some claims.
-func (m *Memo) clockFor(ctx context.Context, claims int) (*clock, error) {
-	c, err := m.recentClock(ctx)
+func (m *Memo) clockFor(ctx context.Context, claims int, match *uint64) (*clock, error) {
+	c, err := m.recentClock(ctx, match)
 	if err != nil || claims <= fewClaims {
 		return c, err
 	}
@@ -107,7 +108,7 @@ func (m *Memo) clockFor(ctx context.Context, claims int) (*clock, error) {
 	if err := backoff.Sleep(ctx, wait); err != nil {
 		return nil, err
 	}
-	return m.recentClock(ctx)
+	return m.recentClock(ctx, match)
 }
 
 // addTakings adds each value's claim in the present epoch, and in the last one unless the head has all its messages.
@@ -170,7 +171,7 @@ func (a *Attempt) followChains(ctx context.Context) error {
 	if isEmpty {
 		return nil
 	}
-	a.Head, err = a.memo.log.ConfirmedHead(ctx) // last, so that it has the rows of the reservations that have ended
+	a.Head, err = a.memo.readHead(ctx, a.Match) // last, so that it has the rows of reservations that have ended
 	return err
 }
 
@@ -190,7 +191,8 @@ func (a *Attempt) spreadShares() {
 // follow finds the last message of a chain. It skips the part that this process knows.
 func (a *Attempt) follow(ctx context.Context, t *taking) error {
 	for {
-		next, err := a.memo.log.Probe(ctx, t.id())
+		id := t.id()
+		next, err := a.memo.log.Probe(ctx, id)
 		if err != nil {
 			return err
 		}
@@ -198,12 +200,12 @@ func (a *Attempt) follow(ctx context.Context, t *taking) error {
 			break
 		}
 		if t.first != 0 {
-			t.position = position{first: t.first, last: next}
+			t.position = position{first: t.first, last: next, lastID: id}
 			continue
 		}
 		t.position = a.memo.position(t.chain)
 		if t.first != next {
-			t.position = position{first: next, last: next}
+			t.position = position{first: next, last: next, lastID: id}
 		}
 	}
 	if t.last == 0 {
@@ -212,7 +214,7 @@ func (a *Attempt) follow(ctx context.Context, t *taking) error {
 
 	a.memo.notePosition(t.chain, t.position)
 	t.link = t.own
-	if t.link.Note == "" {
+	if t.link.Note == "" && !a.memo.isRow(t.lastID) {
 		var err error
 		if t.link, err = a.memo.log.Link(ctx, t.last, t.chain.Stripe()); err != nil {
 			return err
@@ -275,7 +277,7 @@ func (a *Attempt) Claim(ctx context.Context) (*bucket.Claims, error) {
 		case t.note == "":
 		case t.isReused:
 			a.endAfter(lease - a.clock.now().Sub(t.link.Time))
-		case a.HasMatch:
+		case a.Match != nil:
 			claims.Inside = append(claims.Inside, t.reservation())
 		default:
 			unreserved = append(unreserved, t)
@@ -290,7 +292,7 @@ func (a *Attempt) Claim(ctx context.Context) (*bucket.Claims, error) {
 		return nil, err
 	}
 	for _, t := range a.takings {
-		if t.AsShare && !a.HasMatch && err == nil {
+		if t.AsShare && a.Match == nil && err == nil {
 			a.memo.noteShare(t.Key, t.Tuple, a.until)
 		}
 	}
@@ -320,7 +322,7 @@ func (a *Attempt) reserve(ctx context.Context, takings []*taking) error {
 		revision, err := a.memo.log.Reserve(ctx, t.reservation())
 		if err == nil {
 			own := bucket.Link{Note: t.note, Time: a.clock.now()}
-			a.memo.notePosition(t.chain, position{cmp.Or(t.first, revision), revision, own, sent})
+			a.memo.notePosition(t.chain, position{first: cmp.Or(t.first, revision), last: revision, own: own, ownSent: sent})
 		}
 		return err
 	}

@@ -1,6 +1,7 @@
 package unique
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"sync/atomic"
@@ -26,6 +27,7 @@ type Memo struct {
 
 	mu     sync.Mutex
 	chains map[Chain]position
+	rows   map[string]bool // by claim
 	shares map[Want]*share
 }
 
@@ -80,7 +82,7 @@ func (c *clock) now() time.Time {
 }
 
 // recentClock returns a clock whose head has all messages of the epochs that are over. It reads one in each epoch.
-func (m *Memo) recentClock(ctx context.Context) (*clock, error) {
+func (m *Memo) recentClock(ctx context.Context, match *uint64) (*clock, error) {
 	isRecent := func(c *clock) bool {
 		return c != nil && m.epochs.Oldest(c.head.ServerTime) == m.epochs.Oldest(c.now())
 	}
@@ -96,21 +98,61 @@ func (m *Memo) recentClock(ctx context.Context) (*clock, error) {
 		return c, nil
 	}
 
-	head, err := m.log.ConfirmedHead(ctx)
+	head, err := m.readHead(ctx, match)
 	if err != nil {
 		return nil, err
 	}
 	c := &clock{head: head, at: time.Now()}
+	if match != nil && m.log.MayHaveTwoLeaders() { // that head is good only for this write
+		return c, nil
+	}
 	m.clock.Store(c)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.chains = nil
+	m.chains, m.rows = nil, nil
 	return c, nil
+}
+
+func (m *Memo) readHead(ctx context.Context, match *uint64) (kv.LogInfo, error) {
+	head, err := m.log.ConfirmedHead(ctx, match)
+	return head, cmp.Or(err, m.checkTerms())
+}
+
+// checkTerms makes a write begin again, with another memo, if the bucket was re-created or changed.
+func (m *Memo) checkTerms() error {
+	if terms := m.log.ClaimTerms(); terms != m.terms && terms.Window > 0 {
+		return bucket.ErrClaimed
+	}
+	return nil
+}
+
+// RenewTerms is for a writer without a node, which nothing else tells of a re-created bucket. It may return
+// bucket.ErrClaimed.
+func (m *Memo) RenewTerms(ctx context.Context) error {
+	return cmp.Or(m.log.RenewTerms(ctx), m.checkTerms())
+}
+
+// NoteRow records that a claim is on a row's message. Once that is overwritten, the bucket can't tell.
+func (m *Memo) NoteRow(id string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.rows == nil || len(m.rows) >= maxRemembered {
+		m.rows = map[string]bool{}
+	}
+	m.rows[id] = true
+}
+
+func (m *Memo) isRow(id string) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.rows[id]
 }
 
 // position has the revisions of a chain's first and last messages, or zeros.
 type position struct {
 	first, last uint64
+	// lastID is the claim of the last message.
+	lastID string
 	// own is the last message if it is a reservation of this process. A later one soon overwrites it in the bucket.
 	// Its time is that of the acknowledgement, and ownSent is when it was sent.
 	own     bucket.Link

@@ -19,10 +19,10 @@ import (
 // This file finds the rows that may have a value, for a writer whose own index lacks some of them. It asks a node that
 // has the whole table, or lists the messages that the index lacks.
 
-// MaxListed limits the messages that one write lists.
+// MaxListed limits the messages of a bucket in which a writer lists a whole table.
 const MaxListed = 10_000
 
-// ErrTooMany means that a listing would exceed MaxListed.
+// ErrTooMany means that the bucket has over MaxListed messages.
 var ErrTooMany = errors.New("too many messages to list")
 
 // Table is the part of a Memo that is about one table.
@@ -47,9 +47,7 @@ type Row struct {
 func (m *Memo) Table(x *index.Table, of *schema.Table) *Table {
 	t, ok := m.tables.Load(x)
 	if !ok {
-		listing := m.NewListing(x, of)
-		listing.isLimited = true
-		t, _ = m.tables.LoadOrStore(x, &Table{Listing: listing, group: TakenGroup(x.Identity())})
+		t, _ = m.tables.LoadOrStore(x, &Table{Listing: m.NewListing(x, of), group: TakenGroup(x.Identity())})
 	}
 	return t.(*Table)
 }
@@ -91,6 +89,9 @@ type Answer struct {
 	IsTaken []bool `json:"taken"`
 }
 
+// A question goes to up to askedNodes that can't tell. The next one then waits for pauseIfUnfit.
+const askedNodes, pauseIfUnfit = 3, time.Second
+
 // Ask returns Answer.IsTaken, or nil if no node has answered lately.
 func (t *Table) Ask(ctx context.Context, q Question) []bool {
 	t.mu.Lock()
@@ -101,10 +102,17 @@ func (t *Table) Ask(ctx context.Context, q Question) []bool {
 	}
 
 	question, _ := json.Marshal(q) // none of its types can fail
-	text, pause := t.memo.log.AskNode(ctx, t.group, question)
-	var answer Answer
-	if json.Unmarshal(text, &answer) == nil && len(answer.IsTaken) == len(q.Tuples) {
-		return answer.IsTaken
+	pause := pauseIfUnfit
+	for range askedNodes {
+		text, silence := t.memo.log.AskNode(ctx, t.group, question)
+		var answer Answer
+		if json.Unmarshal(text, &answer) != nil {
+			pause = silence
+			break
+		}
+		if len(answer.IsTaken) == len(q.Tuples) {
+			return answer.IsTaken
+		}
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -114,12 +122,12 @@ func (t *Table) Ask(ctx context.Context, q Question) []bool {
 
 // Listing has the unique values of the rows that were written in a range of revisions. It is safe for concurrent use.
 type Listing struct {
-	memo      *Memo
-	indexes   *index.Table
-	table     *schema.Table
-	isLimited bool
+	memo    *Memo
+	indexes *index.Table
+	table   *schema.Table
 
-	turn turn
+	isSet atomic.Bool // values is not nil
+	turn  turn
 	// The range is after from and up to to. It is unset while values is nil.
 	from, to uint64
 	values   map[string][]index.Value // by key
@@ -129,24 +137,29 @@ type Listing struct {
 	failedAt uint64
 }
 
-// NewListing returns one for a single write, which has no limit.
+// NewListing returns an empty one.
 func (m *Memo) NewListing(x *index.Table, of *schema.Table) *Listing {
 	return &Listing{memo: m, indexes: x, table: of, turn: newTurn()}
 }
 
 // Holders returns, by tuple, at least the keys that have got one of them after a revision and up to head, and still
-// had it then. It lists only what it has not listed before.
+// had it then. It lists only what it has not listed before. If isLimited is true, it may return ErrTooMany.
 func (l *Listing) Holders(
-	ctx context.Context, after uint64, head kv.LogInfo, tuples [][]byte,
+	ctx context.Context, after uint64, head kv.LogInfo, tuples [][]byte, isLimited bool,
 ) (map[string][]string, error) {
-	if after >= head.Last {
+	if after >= head.Last && !l.isSet.Load() {
 		return nil, nil
 	}
 	if err := l.turn.take(ctx); err != nil {
 		return nil, err
 	}
 	defer l.turn.release()
-	if err := l.cover(ctx, after, head); err != nil {
+	if after >= max(head.Last, l.to) { // the node has caught up
+		l.values, l.keys = nil, nil
+		l.isSet.Store(false)
+		return nil, nil
+	}
+	if err := l.cover(ctx, after, head, isLimited); err != nil {
 		return nil, err
 	}
 
@@ -159,35 +172,27 @@ func (l *Listing) Holders(
 	return holders, nil
 }
 
-func (l *Listing) cover(ctx context.Context, after uint64, head kv.LogInfo) error {
-	isUsable := l.values != nil && l.from <= after && after <= l.to && (!l.isLimited || len(l.values) < maxRemembered)
+func (l *Listing) cover(ctx context.Context, after uint64, head kv.LogInfo, isLimited bool) error {
+	isUsable := l.values != nil && l.from <= after && after <= l.to && (!isLimited || len(l.values) < maxRemembered)
 	switch {
 	case isUsable && head.Last <= l.to:
 		return nil
 	case l.failure != nil && l.failedAt == head.Last:
 		return l.failure
 	case isUsable:
-	case l.isLimited && after == 0 && head.Messages > MaxListed:
+	case isLimited && head.Messages > MaxListed:
 		return ErrTooMany
 	default:
 		l.from, l.to, l.values, l.keys = after, after, map[string][]index.Value{}, map[string][]string{}
+		l.isSet.Store(true)
 	}
 
-	listed := 0
-	isTooMany := func() bool { return l.isLimited && listed > MaxListed }
-	err := l.memo.log.Since(ctx, l.table.Prefix(), l.to, head, func(u *kv.Update) bool {
-		l.note(u)
-		listed++
-		return !isTooMany()
-	})
-	if err == nil && isTooMany() {
-		err = ErrTooMany
-	}
+	err := l.memo.log.Since(ctx, l.table.Prefix(), l.to, head, l.note)
 	switch {
 	case err == nil:
 		l.to = head.Last
 	case IsLasting(err):
-		l.values, l.keys, l.failure, l.failedAt = nil, nil, err, head.Last
+		l.failure, l.failedAt = err, head.Last
 	}
 	return err
 }

@@ -107,8 +107,11 @@ type Link struct {
 type ClaimLog interface {
 	// ClaimTerms sends no request.
 	ClaimTerms() ClaimTerms
-	// ConfirmedHead returns a state of the log that was current at some moment during the call.
-	ConfirmedHead(ctx context.Context) (kv.LogInfo, error)
+	// RenewTerms reads the settings again, unless that was done in the last few seconds.
+	RenewTerms(ctx context.Context) error
+	// ConfirmedHead returns a state of the log that was current at some moment during the call. If match is not nil, any
+	// state that has that revision will do.
+	ConfirmedHead(ctx context.Context, match *uint64) (kv.LogInfo, error)
 	// Probe returns the revision of the message that has a claim, or 0. It stores nothing. It may return ErrNoMarkers.
 	Probe(ctx context.Context, id string) (uint64, error)
 	// Reserve returns the marker's revision. It may return ErrClaimed or ErrNoMarkers.
@@ -116,8 +119,8 @@ type ClaimLog interface {
 	// Link describes the message at a revision, which is a row or a marker of the stripe.
 	Link(ctx context.Context, revision uint64, stripe int) (Link, error)
 	// Since visits at least the last message of each key under a prefix that was written after a revision and up to
-	// head, until visit returns false. Its error may match ErrNoListing.
-	Since(ctx context.Context, prefix string, after uint64, head kv.LogInfo, visit func(*kv.Update) bool) error
+	// head. Its error may match ErrNoListing.
+	Since(ctx context.Context, prefix string, after uint64, head kv.LogInfo, visit func(*kv.Update)) error
 	// AskNode sends a question to one of the running nodes in a group. If none answers, it returns how long to wait
 	// before the next question.
 	AskNode(ctx context.Context, group string, question []byte) (answer []byte, pause time.Duration)

@@ -129,7 +129,8 @@ func require(c *judge.Call, revision uint64, exists bool) {
 	if !c.Verb.RequiresRevision() {
 		return
 	}
-	if c.At = revision; revision == 0 || !exists {
+	c.At = revision
+	if revision == 0 || !exists {
 		c.Verb, c.At = judge.Create, 0
 	}
 }

@@ -114,9 +114,14 @@ func TestANodeThatIsStuckInAHookFindsAnOldValue(t *testing.T) {
 		defer close(resume)
 		w.plant(row("stop"))
 		<-entered
+		w.makeLarge()
 		w.plant(row("old", "v"))
-		w.sleepUntil(2*epoch + time.Minute)
+		time.Sleep(time.Second)
 		wantDuplicate(w, "the put", errOf(stuck.Put(ctx, row("new", "v"))))
+
+		quick, cancel := context.WithTimeout(ctx, 500*time.Millisecond)
+		defer cancel()
+		testkit.Must(w, errOf(w.writer().Put(quick, row("beside", "w")))) // the stuck node gets its question
 	})
 }
 
@@ -171,5 +176,39 @@ func TestFormatOfReservations(t *testing.T) {
 		if got := fmt.Sprint(marker.Header); got != want || err != nil || len(claim) != 22 || len(marker.Data) > 0 {
 			w.Errorf("the marker is %s %s %q, want a stripe's key with %s", marker.Subject, got, marker.Data, want)
 		}
+	})
+}
+
+// Later markers overwrite the earlier ones, so the bucket can't tell what the chains end with.
+func TestRowsThatWereJustCreatedAreWrittenWithoutAWait(t *testing.T) {
+	inWorld(t, "", func(w *world) {
+		w.configure(func(c *jetstream.StreamConfig) { c.MaxMsgsPerSubject = 1 })
+		n, other := w.node(), w.writer()
+		nth := func(i int) *lookedv1.Service { return row(fmt.Sprint("t", i), fmt.Sprint("a", i), fmt.Sprint("b", i)) }
+		for i := range 200 {
+			testkit.Value(n.Create(w.Context(), nth(i)))
+		}
+
+		ctx, cancel := context.WithTimeout(w.Context(), time.Second)
+		defer cancel()
+		for i := range 5 {
+			testkit.Must(w, n.Delete(ctx, key(nth(i).Tenant)))
+			testkit.Must(w, errOf(n.Create(ctx, nth(i))))
+			testkit.Must(w, errOf(other.Put(ctx, nth(10+i))))
+		}
+	})
+}
+
+func TestAWriterWithoutANodeNoticesANewBucket(t *testing.T) {
+	inWorld(t, "", func(w *world) {
+		writer, ctx := w.writer(), w.Context()
+		testkit.Value(writer.Put(ctx, row("early", "e")))
+		time.Sleep(time.Second)
+		config := w.stream().CachedInfo().Config
+		testkit.Must(w, w.js.DeleteStream(ctx, "KV_test"))
+		testkit.Value(w.js.CreateStream(ctx, config))
+		testkit.Value(w.writer().Put(ctx, row("old", "v")))
+		time.Sleep(20 * time.Second)
+		wantDuplicate(w, "the put", errOf(writer.Put(ctx, row("new", "v"))))
 	})
 }

@@ -54,6 +54,21 @@ func Example_readingPeekBy() {
 	// "shop.example" true, refused: true
 }
 
+// Handle a value that is taken.
+func Example_schemaUniqueValues() {
+	ctx, db, stop := readWriteOpen()
+	defer stop()
+	for _, domain := range []string{"shop.example", "blog.example"} {
+		route := &routesv1.Route{Tenant: "acme", Domain: domain, Cert: []byte{0xca, 0xfe}}
+		_, err := db.Tables.Route.Create(ctx, route)
+		if errors.Is(err, fold.ErrDuplicate) {
+			fmt.Println("another route has this certificate")
+		}
+	}
+	// Output:
+	// another route has this certificate
+}
+
 // List rows from memory.
 func Example_readingPeekAll() {
 	ctx, db, stop := readWriteOpen(fold.Resident(routesv1fold.RouteDesc))

@@ -190,8 +190,10 @@ func (r *recordReader) tooLong(text []byte) error {
 }
 
 var (
-	arrayStart = regexp.MustCompile(`^\s*\[\s*([{\]"]|$)`)
-	errArray   = &hintError{errors.New("this is a JSON array, and each line must be one record"), "convert the input with: jq -c '.[]'"}
+	arrayStart       = regexp.MustCompile(`^\s*\[\s*([{\]"]|$)`)
+	errArray   error = &hintError{
+		errors.New("this is a JSON array, and each line must be one record"), "convert the input with: jq -c '.[]'",
+	}
 )
 
 func parseRecord(text []byte, format string) (rec client.Record, err error) {

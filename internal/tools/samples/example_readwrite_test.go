@@ -58,7 +58,7 @@ func Example_readingPeekBy() {
 func Example_schemaUniqueValues() {
 	ctx, db, stop := readWriteOpen()
 	defer stop()
-	for _, domain := range []string{"shop.example", "blog.example"} {
+	for _, domain := range []string{"api.example", "www.example"} {
 		route := &routesv1.Route{Tenant: "acme", Domain: domain, Cert: []byte{0xca, 0xfe}}
 		_, err := db.Tables.Route.Create(ctx, route)
 		if errors.Is(err, fold.ErrDuplicate) {

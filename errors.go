@@ -35,6 +35,10 @@ var ErrStopped = runtime.ErrStopped
 // ErrInHook matches the error of a call that would wait for the hook from which it is made.
 var ErrInHook = runtime.ErrInHook
 
+// ErrInTransaction matches the error of a read other than GetIn, or of a write outside the batch, that has the context
+// of a running function of [DB.Transact].
+var ErrInTransaction = runtime.ErrInTransaction
+
 // ErrUnknownEvent matches the error of a projection's Decide if the node's schema lacks the event of some record.
 var ErrUnknownEvent = runtime.ErrUnknownEvent
 

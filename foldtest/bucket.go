@@ -64,6 +64,8 @@ func (b *linkedBucket) Head(ctx context.Context) (_ kv.LogInfo, wrote bool, _ er
 	return b.log.Head(ctx)
 }
 
+func (b *linkedBucket) HasChecks() bool { return b.log.HasChecks() }
+
 func (b *linkedBucket) WriteBatch(ctx context.Context, batch kv.Batch) (kv.Version, error) {
 	return send(ctx, b.link, func() (kv.Version, error) { return b.log.WriteBatch(ctx, batch) })
 }

@@ -100,7 +100,7 @@ func (v *view) lookup(ctx context.Context, name string, key IndexKey, opts []Rea
 //
 //go:noinline
 func (v *view) unique(ctx context.Context, name string, key IndexKey) (*reader, error) {
-	if g, err := v.getter(); err == nil && key.err == nil && ctx.Err() == nil && !v.t.mayExpire() {
+	if g, err := v.getter(); err == nil && key.err == nil && v.checkContext(ctx) == nil && !v.t.mayExpire() {
 		r, found := v.reader(), false
 		take := func(row index.Found) bool {
 			found = r.setFound(row)

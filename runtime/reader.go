@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/typedfold/fold/internal/fold/gate"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -29,6 +30,24 @@ func (v *view) getter() (store.Getter, error) {
 		return v.snap, nil
 	}
 	return v.t.live()
+}
+
+// checkContext returns an error if ctx has ended, or is that of a transaction on the table's bucket.
+func (v *view) checkContext(ctx context.Context) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	return v.checkOutsideTransaction(ctx)
+}
+
+// checkOutsideTransaction refuses a read that a transaction could not make a condition of its commit.
+func (v *view) checkOutsideTransaction(ctx context.Context) error {
+	if f := v.t.feed.fold.Load(); f != nil {
+		if err := gate.CheckOutsideTransaction(ctx, f.source); err != nil {
+			return fmt.Errorf("read table %s: %w", v.t.Name, err)
+		}
+	}
+	return nil
 }
 
 //go:noinline
@@ -88,7 +107,7 @@ func (r *reader) result(ctx context.Context, found bool, err error) (*reader, er
 
 // getRow reads the row at r.key, and returns as result does.
 func (r *reader) getRow(ctx context.Context) (*reader, error) {
-	if err := ctx.Err(); err != nil {
+	if err := r.checkContext(ctx); err != nil {
 		return r.result(ctx, false, err)
 	}
 	g, err := r.getter()

@@ -12,6 +12,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/typedfold/fold/internal/fold/gate"
 	"github.com/typedfold/fold/internal/fold/plan"
 	"github.com/typedfold/fold/internal/fold/reconcile"
 	"github.com/typedfold/fold/internal/follow/condition"
@@ -326,7 +327,7 @@ func reconcileCallOf(ctx context.Context) *reconcileCall {
 
 // isOwn reports whether a key of b is the one that the call is for.
 func (c *reconcileCall) isOwn(b kv.Bucket, key string) bool {
-	return key == c.key && sameBucket(b, c.r.fold.source)
+	return key == c.key && gate.SameBucket(b, c.r.fold.source)
 }
 
 // mutating records the row that Mutate or a plan has read, so that another writer's rewrite of an equal row is not taken for a change.

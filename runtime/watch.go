@@ -70,7 +70,7 @@ func (w *tableWatch) addPrefix(p rawPrefix) {
 
 // each yields the events. Unless yield stops it, it ends with an error and an empty event.
 func (w *tableWatch) each(ctx context.Context, yield func(*rawEvent, error) bool) {
-	err := cmp.Or(w.err, w.t.started())
+	err := cmp.Or(w.err, w.t.started(), w.checkOutsideTransaction(ctx))
 	if err == nil && w.snap != nil {
 		err = errors.New("watch: a table of a snapshot does not change")
 	}

@@ -48,7 +48,36 @@ type Batch struct {
 	// *FenceMovedError, which takes precedence over other conflicts. It requires a Fencer. Operations must not set a
 	// fence of their own.
 	Fence uint64
+	// Checks are conditions on keys, as they are before the operations. One that does not hold fails the batch with a
+	// *CheckError. They require a Checker, and each counts towards the size of the batch.
+	Checks []Check
 }
+
+// Check is a condition of a batch on a key that it need not write.
+type Check struct {
+	Key string
+	// At is the expected version of the key's last message, which may be a delete marker. It is unknown for no message.
+	At Version
+}
+
+// Checker is an optional interface of a Batcher. Transactions need it.
+type Checker interface {
+	// HasChecks reports whether WriteBatch honours Batch.Checks.
+	HasChecks() bool
+}
+
+// CheckError is returned for a batch with a Check that does not hold. Nothing was written. It matches ErrConflict.
+type CheckError struct {
+	Check
+	// Current is the version of the key's last message, or unknown if it has none.
+	Current Version
+}
+
+func (e *CheckError) Error() string {
+	return fmt.Sprintf("key %q was read at revision %d, and is now at %d", e.Key, e.At.Seq(), e.Current.Seq())
+}
+
+func (e *CheckError) Is(target error) bool { return target == ErrConflict }
 
 // Batcher is an optional interface of a Bucket that supports atomic batches.
 type Batcher interface {
@@ -56,7 +85,7 @@ type Batcher interface {
 	// watch may deliver a batch in several parts; see Update.BatchSeq.
 	//
 	// A *BatchError identifies the operation that failed. After an error nothing was written, unless it matches
-	// ErrOutcomeUnknown. An empty batch writes nothing, and its Match is not checked.
+	// ErrOutcomeUnknown. A batch without operations writes nothing, and checks nothing.
 	WriteBatch(ctx context.Context, b Batch) (Version, error)
 }
 
@@ -64,7 +93,7 @@ type Batcher interface {
 // change. Nothing was written.
 var ErrBatchAbandoned = errors.New("batch abandoned by the server")
 
-// Validate returns a *BatchError if an operation is invalid or a key appears twice.
+// Validate returns a *BatchError if an operation is invalid or a key appears twice, and a *KeyError for a check.
 func (b Batch) Validate() error {
 	at := make(map[string]int, len(b.Ops))
 	for i := range b.Ops {
@@ -77,6 +106,11 @@ func (b Batch) Validate() error {
 			return &BatchError{Index: i, Key: op.Key, Err: err}
 		}
 		at[op.Key] = i
+	}
+	for _, c := range b.Checks {
+		if err := WritableKey(c.Key); err != nil {
+			return fmt.Errorf("check a key: %w", err)
+		}
 	}
 	return nil
 }

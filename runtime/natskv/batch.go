@@ -27,6 +27,9 @@ const batchReads = 16
 // batchRestarts is how often a replicated batch begins again. A new stream leader lacks its first messages.
 const batchRestarts = 2
 
+// HasChecks implements [kv.Checker]. Each check is a delete marker on a reserved key, which expects the other key.
+func (*Bucket) HasChecks() bool { return true }
+
 // WriteBatch writes all operations or none, using atomic publish (nats-server 2.12), and returns the last revision. See
 // [kv.Batcher].
 //
@@ -67,8 +70,11 @@ func (b *Bucket) writeBatch(ctx context.Context, batch kv.Batch) (kv.Version, er
 			return kv.Version{}, &kv.BatchError{Index: i, Key: batch.Ops[i].Key, Err: err}
 		}
 	}
-	if limit := b.cfg.MaxBatch - s.lead(); n > limit {
-		return kv.Version{}, &kv.BatchSizeError{Ops: n, Limit: limit}
+	for _, c := range batch.Checks {
+		s.expect = append(s.expect, c.At.Seq())
+	}
+	if limit := b.cfg.MaxBatch - s.lead() + len(batch.Checks); len(s.expect) > limit {
+		return kv.Version{}, &kv.BatchSizeError{Ops: len(s.expect), Limit: limit}
 	}
 	if n == 0 {
 		return kv.Version{}, nil
@@ -101,7 +107,7 @@ type batchWrite struct {
 
 	name  string
 	batch kv.Batch
-	// expect is the revision that each operation's key must have, or expectAny.
+	// expect is the revision that each operation's key must have, or expectAny. Those of the batch's checks follow.
 	expect []uint64
 	check  fenceCheck
 	call   *call
@@ -132,13 +138,14 @@ type batchWrite struct {
 // since a message can expect the sequence of only one subject.
 func (s *batchWrite) carrier() int { return slices.Index(s.expect, expectAny) }
 
-// lead returns the number of messages before the operations. The markers come first. If no operation can carry the
-// fence check, a write to a check key follows them.
+// lead returns the number of messages before the operations. The markers come first, and then the batch's checks. If
+// no operation can carry the fence check, a write to a check key follows them.
 func (s *batchWrite) lead() int {
+	n := len(s.markers) + len(s.batch.Checks)
 	if s.batch.Fence != 0 && len(s.batch.Ops) > 0 && s.carrier() < 0 {
-		return 1 + len(s.markers)
+		n++
 	}
-	return len(s.markers)
+	return n
 }
 
 // failsOn2120 reports whether nats-server 2.12.0 would get the batch wrong. That release takes every message of a batch to
@@ -148,7 +155,7 @@ func (s *batchWrite) failsOn2120(replicas int) bool {
 	return (s.isConditional() && s.lead()+len(s.batch.Ops) > 1) || (s.fences && replicas > 1)
 }
 
-// isConditional reports whether an operation expects a revision of its key.
+// isConditional reports whether an operation or a check expects a revision of its key.
 func (s *batchWrite) isConditional() bool {
 	return slices.ContainsFunc(s.expect, func(revision uint64) bool { return revision != expectAny })
 }
@@ -306,7 +313,7 @@ func (b *Bucket) batchRefused(ctx context.Context, s *batchWrite, err error) (bu
 	case jsclient.CodeBatchesOff:
 		return bucket.Lasting, b.stream.NoBatches(s.name, err)
 	case jsclient.CodeBatchTooLarge:
-		return bucket.Lasting, &kv.BatchSizeError{Ops: len(batch.Ops), Limit: int(statedNumber(err))}
+		return bucket.Lasting, &kv.BatchSizeError{Ops: len(s.expect), Limit: int(statedNumber(err))}
 	case jsclient.CodeTTLDisabled, jsclient.CodeTTLInvalid:
 		return bucket.Lasting, b.blame(batch, err, func(op *kv.BatchOp) bool { return op.Put.TTL != 0 })
 	case jsclient.CodeBatchHeaderRefused:
@@ -372,7 +379,10 @@ func (b *Bucket) recheckBatch(ctx context.Context, s *batchWrite) error {
 			return err
 		}
 	}
-	ops := s.batch.Ops
+	ops := slices.Clip(s.batch.Ops)
+	for _, c := range s.batch.Checks {
+		ops = append(ops, kv.BatchOp{Kind: kv.BatchUpdate, Key: c.Key, At: c.At}) // which has the same condition
+	}
 	reads, errs := make([]keyRead, len(ops)), make([]error, len(ops))
 	var group errgroup.Group
 	group.SetLimit(batchReads)
@@ -392,8 +402,14 @@ func (b *Bucket) recheckBatch(ctx context.Context, s *batchWrite) error {
 		} else if s.expect[i] != expectAny {
 			s.expect[i], err = b.decideOn(ctx, &reads[i], preconditionOf(&ops[i]), s.expect[i])
 		}
-		if err != nil {
+		switch conflict, isConflict := errors.AsType[*kv.ConflictError](err); {
+		case err == nil:
+		case i < len(s.batch.Ops):
 			return &kv.BatchError{Index: i, Key: ops[i].Key, Err: err}
+		case isConflict:
+			return &kv.CheckError{Check: s.batch.Checks[i-len(s.batch.Ops)], Current: conflict.Current}
+		default:
+			return err
 		}
 	}
 	return nil

@@ -78,7 +78,7 @@ func (b *Bucket) mayHaveSplit(ctx context.Context, s *batchWrite, refusal error)
 		return true
 	case !splitsBatches(&before.Config, refusal) && !splitsBatches(&after.Config, refusal):
 		return false
-	case len(s.batch.Ops) > 1:
+	case len(s.batch.Ops)+len(s.batch.Checks) > 1:
 		return true
 	}
 	// The only operation is refused. But if its fence check ends the stream, a server's restart completes the batch.

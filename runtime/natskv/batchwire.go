@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"strconv"
 	"strings"
 	"time"
@@ -162,6 +163,11 @@ func (o *batchAttempt) message(s *batchWrite, number, carrier int) (string, nats
 	case number <= len(s.markers):
 		key, h = reservationOf(s.markers[number-1])
 		value = nil
+	case number <= len(s.markers)+len(s.batch.Checks):
+		c := s.batch.Checks[number-1-len(s.markers)]
+		key, value = o.b.nextCheckKey(), nil
+		_, h = deleteHeader(false) // so that other clients list no new key
+		maps.Copy(h, o.b.expectation(c.Key, c.At.Seq()))
 	case i < 0:
 		key = kv.CheckKey(s.check.key)
 		s.check.set(o.b, h, expectAny)

@@ -61,6 +61,8 @@ type call struct {
 	claimKey string
 	// hasShortID is true for a conditional write to one replica. See addShortID.
 	hasShortID bool
+	// wasBusy is true if the last attempt has met another write in flight.
+	wasBusy bool
 	// rest is the number of messages after the first.
 	rest uint64
 	// failure is the error of a write that is not stored. refusal is the server's last one that needs a proof, and
@@ -273,7 +275,7 @@ func (c *call) send(ctx context.Context, w attempter, newID bool) bucket.Result 
 		c.id = nuid.Next()
 	}
 	last, refused, err := w.attempt(ctx, c)
-	c.failure = err
+	c.failure, c.wasBusy = err, refused.Cause == bucket.Busy
 	switch {
 	case err == nil:
 		return bucket.Stored{Revision: last - c.rest}
@@ -297,6 +299,7 @@ func (c *call) recheck(ctx context.Context, w attempter, forProof bool) bucket.R
 	if err != nil && !forProof {
 		c.failure = err
 	}
+	c.isCrowdedOut = c.wasBusy && read.Holds && !forProof
 	return read
 }
 

@@ -142,7 +142,7 @@ func (b *Bucket) confirmKey(ctx context.Context, read keyRead) (_ keyRead, err e
 		}
 		unanimous := b.api.Reach.Unanimity().Holds() // the next read then needs no marker
 		if !unanimous && b.provesKeys() {
-			if _, err := b.mark(ctx, attempt, b.expectation(read)); err == nil {
+			if _, err := b.mark(ctx, attempt, b.expectation(read.key, read.msg.Seq)); err == nil {
 				read.current = true
 				return read, nil
 			}
@@ -186,11 +186,11 @@ func (b *Bucket) lacksKey(ctx context.Context, key string) (bool, error) {
 	return len(info.State.Subjects) == 0, nil
 }
 
-// expectation returns the headers of a message that is stored only if the key is still as it was read.
-func (b *Bucket) expectation(read keyRead) nats.Header {
+// expectation returns the headers of a message that is stored only if another key is at a revision.
+func (b *Bucket) expectation(key string, revision uint64) nats.Header {
 	return nats.Header{
-		kvstream.HeaderExpectedSeq: {strconv.FormatUint(read.msg.Seq, 10)},
-		kvstream.HeaderExpectedOf:  {b.stream.Prefix + read.key},
+		kvstream.HeaderExpectedSeq: {strconv.FormatUint(revision, 10)},
+		kvstream.HeaderExpectedOf:  {b.stream.Prefix + key},
 	}
 }
 
@@ -249,11 +249,12 @@ func (b *Bucket) mark(ctx context.Context, attempt int, further nats.Header) (pu
 	defer cancel()
 	_, h := deleteHeader(false)
 	maps.Copy(h, further)
-	key := kv.CheckKey(int(b.checks.Add(1) % protocol.FenceKeys))
-	ack, err := b.publish(ctx, "confirm leader", b.message(key, nil, h), nil, b.api.Exchange)
+	ack, err := b.publish(ctx, "confirm leader", b.message(b.nextCheckKey(), nil, h), nil, b.api.Exchange)
 	b.noteMarkerRefused(err)
 	return ack, err
 }
+
+func (b *Bucket) nextCheckKey() string { return kv.CheckKey(int(b.checks.Add(1) % protocol.FenceKeys)) }
 
 // takesMarkers reports whether to send a marker. A side bucket gets none, since nodes count its keys.
 func (b *Bucket) takesMarkers() bool {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"github.com/typedfold/fold/internal/kv/bucket"
 	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/internal/nats/kvstream"
 	"github.com/typedfold/fold/internal/sys/backoff"
@@ -43,6 +44,9 @@ type retries struct {
 	sent, refused int
 	missing       bool // the last lookup found no stream
 	corrected     bool // the next attempt expects another revision, as a create does after it has found a tombstone
+	// isCrowdedOut is true if the conditions hold, and the last attempt has only met another write in flight. On a
+	// cluster, each transaction that has read a key causes that, and any number of them may.
+	isCrowdedOut bool
 }
 
 // next waits before the retry of a write that was not stored, or returns an error to give up. Rejections by a leader
@@ -51,6 +55,13 @@ func (r *retries) next(ctx context.Context, b *Bucket, why error) error {
 	r.sent++
 	if r.sent == 1 && r.corrected { // a pause would gain nothing
 		r.refused++
+		return nil
+	}
+	if r.isCrowdedOut {
+		r.isCrowdedOut = false
+		if err := bucket.Pause(ctx, r.sent); err != nil {
+			return &kv.NotWrittenError{Op: r.op, Key: r.key, Attempts: r.sent, Err: fmt.Errorf("%w: %w", why, err)}
+		}
 		return nil
 	}
 	electing := false

@@ -70,6 +70,9 @@ func (g Gate) Admit(ctx context.Context, ops []Op) (Pass, error) {
 }
 
 func (a *admission) admit(ctx context.Context) (Pass, error) {
+	if err := CheckOutsideTransaction(ctx, a.Bucket); err != nil && len(a.ops) > 0 {
+		return Pass{}, a.refuse(0, err)
+	}
 	if err := a.checkNode(ctx); err != nil {
 		return Pass{}, err
 	}

@@ -85,7 +85,7 @@ type queue struct {
 	newestFirst int
 }
 
-// Caller is one call of Mutate. It is not safe for concurrent use.
+// Caller is one call of Mutate, or one key of a transaction. It is not safe for concurrent use.
 type Caller struct {
 	t      *Turns
 	key    string
@@ -162,6 +162,13 @@ func (c *Caller) Take(ctx context.Context) (written *Written, stale bool, err er
 		written = c.q.written
 	}
 	return written, stale, nil
+}
+
+// hasTurn reports whether the caller has taken the turn, and nobody has passed it on.
+func (c *Caller) hasTurn() bool {
+	c.t.mu.Lock()
+	defer c.t.mu.Unlock()
+	return slices.Index(c.q.line, c) == 0
 }
 
 // await returns when the caller has got the turn, or ctx has ended.

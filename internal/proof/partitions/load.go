@@ -17,17 +17,18 @@ type Workload string
 
 // The workloads.
 const (
-	Registers Workload = "registers" // nodes that write and read a few rows
-	Fenced    Workload = "fenced"    // the same with tokens, while they take over from each other
-	Uniques   Workload = "uniques"   // writers that contend for a few unique values
-	Appends   Workload = "appends"   // appends and fences through nova servers
+	Registers    Workload = "registers"    // nodes that write and read a few rows
+	Fenced       Workload = "fenced"       // the same with tokens, while they take over from each other
+	Uniques      Workload = "uniques"      // writers that contend for a few unique values
+	Transactions Workload = "transactions" // the same writers, with transactions over a few rows
+	Appends      Workload = "appends"      // appends and fences through nova servers
 )
 
 // Workloads returns all workloads.
-func Workloads() []Workload { return []Workload{Registers, Fenced, Uniques, Appends} }
+func Workloads() []Workload { return []Workload{Registers, Fenced, Uniques, Transactions, Appends} }
 
 // leastServer has the first release of nats-server for each workload that does not run on all.
-var leastServer = map[Workload]natstest.Version{Fenced: "2.12.0", Uniques: natstest.V212}
+var leastServer = map[Workload]natstest.Version{Fenced: "2.12.0", Uniques: natstest.V212, Transactions: natstest.V212}
 
 func (w Workload) runsOn(server natstest.Version) bool {
 	return slices.Compare(numbers(server), numbers(leastServer[w])) >= 0

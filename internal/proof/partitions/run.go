@@ -15,6 +15,7 @@
 //   - uniques: Four whole nodes, a scoped one and a writer without a node contend for eight unique values in six rows.
 //     They call Put, Create, Update, Delete and Mutate, and swap or move values in batches and plans. The bucket's
 //     duplicate window is 32 s, so the claims of those values change every 20 s. It needs nats-server 2.12.1.
+//   - transactions: The same clients read two or three rows in a transaction, and write up to two of them.
 //   - appends: Appends with and without a match, Tail and Fence, through three nova servers.
 //
 // HEAL selects how a partition ends:
@@ -35,6 +36,8 @@
 //   - No write passes a fence or ignores its condition, and the installed token is not fenced out.
 //   - No write, and no batch as a whole, gives a row a unique value that another row has. After ErrDuplicate, the write
 //     would have done so at some moment that may lie within its call.
+//   - A transaction has read the rows as they were just before its writes. If it has none, they were so at some moment
+//     that may lie within its call.
 //   - Each key is linearizable, with its reads and conflicts. Porcupine decides that, and the run fails if it times
 //     out.
 //
@@ -207,6 +210,8 @@ func (w *world) newLoad(name Workload) load {
 		return &appends{now: w.now}
 	case Uniques:
 		return &uniques{now: w.now, bucket: string(name)}
+	case Transactions:
+		return &transactions{now: w.now, bucket: string(name)}
 	}
 	return &tables{now: w.now, bucket: string(name), fenced: name == Fenced, batches: w.version.AtLeast(12)}
 }

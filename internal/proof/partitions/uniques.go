@@ -46,6 +46,8 @@ type uniques struct {
 type contender struct {
 	writer   contestedv1fold.ServiceWriter
 	newBatch func() *fold.Batch
+	// inTransaction is DB.Transact.
+	inTransaction func(context.Context, func(context.Context, *fold.Batch) error) error
 	// copy is where it reads rows. A client without the whole table reads those of another node.
 	copy contestedv1fold.ServiceTable
 }
@@ -74,7 +76,7 @@ func (u *uniques) start(ctx context.Context, w *world) error {
 			return err
 		}
 		services := db.Tables.Service
-		u.clients = append(u.clients, contender{services.ServiceWriter, db.NewBatch, services.ServiceTable})
+		u.clients = append(u.clients, contender{services.ServiceWriter, db.NewBatch, db.Transact, services.ServiceTable})
 	}
 	if err := u.startNodeless(ctx, w); err != nil {
 		return err
@@ -99,7 +101,11 @@ func (u *uniques) startNodeless(ctx context.Context, w *world) error {
 		return fmt.Errorf("open the bucket for %s: %w", u.clientName(nodelessClient), err)
 	}
 	newBatch := func() *fold.Batch { return runtime.NewBatch(b) }
-	u.clients = append(u.clients, contender{writer: contestedv1fold.NewServiceWriter(b), newBatch: newBatch})
+	transact := func(ctx context.Context, f func(context.Context, *fold.Batch) error) error {
+		return runtime.Transact(ctx, b, f)
+	}
+	writer := contestedv1fold.NewServiceWriter(b, runtime.WithLogicalBucket(string(Uniques)))
+	u.clients = append(u.clients, contender{writer: writer, newBatch: newBatch, inTransaction: transact})
 	return nil
 }
 
@@ -125,6 +131,9 @@ func (u *uniques) call(ctx context.Context, client int, verb judge.Verb, r *rand
 
 // perform makes a call on a random row, and on a second one if the verb writes two.
 func (n contender) perform(ctx context.Context, c *judge.Call, r *rand.Rand) error {
+	if c.Verb == judge.Transact {
+		return n.transact(ctx, c, r)
+	}
 	order := r.Perm(2 * rowsPerTenant)
 	key, otherKey := serviceKey(order[0]), serviceKey(order[1])
 	c.Key, c.Wants = key.String(), map[string][]string{}

@@ -10,6 +10,9 @@ import (
 
 var _ kv.Batcher = (*Log)(nil)
 
+// HasChecks implements kv.Checker.
+func (*Log) HasChecks() bool { return true }
+
 // WriteBatch implements kv.Batcher. A batch is atomic for reads and writes, but a watch may receive it in parts.
 func (l *Log) WriteBatch(ctx context.Context, b kv.Batch) (kv.Version, error) {
 	v, err := l.writeBatch(ctx, b)
@@ -23,7 +26,7 @@ func (l *Log) writeBatch(ctx context.Context, b kv.Batch) (kv.Version, error) {
 	if err := b.Validate(); err != nil {
 		return kv.Version{}, err
 	}
-	if n := len(b.Ops); n > kv.MaxBatch {
+	if n := len(b.Ops) + len(b.Checks); n > kv.MaxBatch {
 		return kv.Version{}, &kv.BatchSizeError{Ops: n, Limit: kv.MaxBatch}
 	}
 	e, err := l.enter(ctx, PointWrite, "batch")
@@ -38,6 +41,11 @@ func (l *Log) writeBatch(ctx context.Context, b kv.Batch) (kv.Version, error) {
 	}
 	if b.Match != nil && *b.Match != l.last() {
 		return kv.Version{}, &kv.MatchError{Bucket: l.opts.Bucket, Want: *b.Match, Got: l.last()}
+	}
+	for _, c := range b.Checks {
+		if conflict, ok := expect(c.Key, c.At, l.lastOf(c.Key)).(*kv.ConflictError); ok {
+			return kv.Version{}, &kv.CheckError{Check: c, Current: conflict.Current}
+		}
 	}
 	for i := range b.Ops {
 		if err := l.allows(&b.Ops[i]); err != nil {

@@ -13,16 +13,19 @@ type Verb string
 
 // The verbs. Each write stores its call's ID, except Delete.
 const (
-	Put     Verb = "put"
-	Create  Verb = "create"  // requires that the key has no row
-	Update  Verb = "update"  // requires the revision At
-	Delete  Verb = "delete"  // requires the revision At
-	Mutate  Verb = "mutate"  // requires the row that its function has seen
-	Batch   Verb = "batch"   // a put of another key, and then an Update
-	Apply   Verb = "apply"   // a plan that changes two rows
-	Append  Verb = "append"  // two records
-	Match   Verb = "match"   // an Append that requires the revision At
-	Fence   Verb = "fence"   // installs its ID as the token
+	Put    Verb = "put"
+	Create Verb = "create" // requires that the key has no row
+	Update Verb = "update" // requires the revision At
+	Delete Verb = "delete" // requires the revision At
+	Mutate Verb = "mutate" // requires the row that its function has seen
+	Batch  Verb = "batch"  // a put of another key, and then an Update
+	Apply  Verb = "apply"  // a plan that changes two rows
+	Append Verb = "append" // two records
+	Match  Verb = "match"  // an Append that requires the revision At
+	Fence  Verb = "fence"  // installs its ID as the token
+	// Transact requires the rows in Read, and writes those in Wants, which may be none.
+	Transact Verb = "transact"
+
 	Get     Verb = "get"     // a read after Sync
 	Decline Verb = "decline" // a Mutate whose function declines to write
 	Tail    Verb = "tail"    // a read of a nova stream's revision
@@ -38,9 +41,12 @@ func (v Verb) RequiresRevision() bool { return v == Update || v == Delete || v =
 func (v Verb) mayReturnLater() bool { return v == Fence || v == Apply }
 
 // entries returns how many entries a write stores.
-func (v Verb) entries() int {
-	if v == Batch || v == Apply || v == Append || v == Match {
+func (c *Call) entries() int {
+	switch c.Verb {
+	case Batch, Apply, Append, Match:
 		return 2
+	case Transact:
+		return len(c.Wants)
 	}
 	return 1
 }
@@ -69,6 +75,8 @@ type Call struct {
 	At     uint64 `json:",omitempty"` // the revision that it requires
 	// Wants has the unique values that it gives each row, by key. For Mutate, it has those of the last attempt.
 	Wants map[string][]string `json:",omitempty"`
+	// Read has the ID in each row that the last attempt of a transaction has read, or "" for no row.
+	Read map[string]string `json:",omitempty"`
 
 	Begin, End time.Duration // since the start of the run
 	Outcome    Outcome
@@ -123,6 +131,7 @@ const (
 	SharedValue      Rule = "two rows with one unique value"
 	FalseDuplicate   Rule = "refused for a value that no other row had"
 	FalseConflict    Rule = "a conflict without a condition"
+	NotSerializable  Rule = "a transaction whose reads never held together"
 	NotLinearizable  Rule = "not linearizable"
 	Undecided        Rule = "porcupine timed out"
 )

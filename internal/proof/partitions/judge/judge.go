@@ -18,7 +18,9 @@ func Check(h History, timeout time.Duration) []Finding {
 		}
 	}
 	j.checkEntries()
-	j.checkUnique()
+	moments := j.replay()
+	j.checkUnique(moments)
+	j.checkTransactions(moments)
 	j.checkLinearizable(time.Now().Add(timeout))
 	return j.findings
 }
@@ -101,10 +103,11 @@ func (j *judge) checkOutcome(c *Call) {
 	for _, i := range j.stored[c] {
 		revs = append(revs, j.Entries[i].Rev)
 	}
-	n, want := len(revs), c.Verb.entries()
+	n, want := len(revs), c.entries()
 	switch {
 	case n > want:
 		j.report(StoredTwice, "%v; it is at the revisions %v", c, revs)
+	case want == 0:
 	case n > 0 && (n < want || revs[n-1]-revs[0] != uint64(n-1)):
 		j.report(Torn, "%v; it is at the revisions %v, want %d in a row", c, revs, want)
 	case c.Outcome == OK && (n == 0 || revs[n-1] > c.Rev || revs[n-1] < c.Rev && !c.Verb.mayReturnLater()):

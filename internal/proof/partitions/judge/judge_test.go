@@ -95,6 +95,22 @@ func values() *History {
 	})
 }
 
+// transactions is a correct history in which each of two transactions reads both rows, and writes one.
+func transactions() *History {
+	type read = map[string]string
+	writes := func(key string) map[string][]string { return map[string][]string{key: nil} }
+	return inTurn([]*Call{
+		{ID: "first", Verb: Transact, Read: read{"a": "", "b": ""}, Wants: writes("a"), Outcome: OK, Rev: 2},
+		{ID: "second", Verb: Transact, Read: read{"a": "first", "b": ""}, Wants: writes("b"), Outcome: OK, Rev: 4},
+		{ID: "reader", Verb: Transact, Read: read{"a": "first", "b": "second"}, Outcome: OK},
+		{ID: "third", Verb: Transact, Read: read{"b": "second"}, Wants: writes("b"), Outcome: Unknown},
+		{ID: "loser", Verb: Transact, Read: read{"a": ""}, Wants: writes("a"), Outcome: Conflict},
+	}, []Entry{{Rev: 2, Key: "a", ID: "first"}, {Rev: 4, Key: "b", ID: "second"}, {Rev: 5, Key: "b", ID: "third"}})
+}
+
+// miss makes a transaction have found no row at a key.
+func miss(id, key string) plant { return change(id, func(c *Call) { c.Read[key] = "" }) }
+
 // A plant changes a correct history.
 type plant func(*History)
 
@@ -135,7 +151,8 @@ func call(c Call) plant {
 }
 
 func TestCorrectHistoriesPass(t *testing.T) {
-	for name, h := range map[string]*History{"bucket": bucket(), "stream": stream(), "values": values()} {
+	all := map[string]*History{"bucket": bucket(), "stream": stream(), "values": values(), "transactions": transactions()}
+	for name, h := range all {
 		if got := Check(*h, testkit.Patience); len(got) > 0 {
 			t.Errorf("%s: got %v, want no finding", name, got)
 		}
@@ -195,6 +212,11 @@ func TestPlantedAnomaliesAreFound(t *testing.T) {
 		{"a stored duplicate", values, answer("keep", Duplicate), RefusedButStored},
 		{"half a plan", values, lose(7), Torn},
 		{"a put with a conflict", values, answer("taken", Conflict), FalseConflict},
+
+		{"write skew", transactions, miss("second", "a"), NotSerializable},
+		{"a lost update", transactions, miss("third", "b"), NotSerializable},
+		{"a torn read", transactions, miss("reader", "a"), NotSerializable},
+		{"a stale transaction", transactions, miss("reader", "b"), NotSerializable},
 
 		{"a stale get", bucket, change("get", func(c *Call) { c.Saw = "create" }), NotLinearizable},
 		{"a get from the future", bucket, change("get", func(c *Call) { c.Saw = "mutate" }), NotLinearizable},

@@ -38,13 +38,18 @@ func (h holdings) wouldShare(c *Call) bool {
 type moment struct {
 	holdings
 	from, to time.Duration
+	// ids has the ID in each row, and next is the call whose write has ended the moment, or nil.
+	ids  map[string]string
+	next *Call
 }
 
+// mayLieWithin reports whether the moment and a call may have overlapped.
+func (m moment) mayLieWithin(c *Call) bool { return m.from <= c.End && c.Begin <= m.to }
+
 // checkUnique checks that no write has made a duplicate, and that each one that was refused for it would have.
-func (j *judge) checkUnique() {
-	moments := j.replay()
+func (j *judge) checkUnique(moments []moment) {
 	for _, c := range j.Calls {
-		explains := func(m moment) bool { return m.from <= c.End && c.Begin <= m.to && m.wouldShare(c) }
+		explains := func(m moment) bool { return m.mayLieWithin(c) && m.wouldShare(c) }
 		if c.Outcome == Duplicate && !slices.ContainsFunc(moments, explains) {
 			j.report(FalseDuplicate, "%v; it wants %v", c, c.Wants)
 		}
@@ -56,13 +61,13 @@ func (j *judge) checkUnique() {
 // A write is stored after its call begins, and before that succeeds. The order of the stream extends those limits to
 // the writes after it and before it.
 func (j *judge) replay() []moment {
-	moments, latest := []moment{{holdings: holdings{}}}, map[string]int{}
+	moments, latest := []moment{{holdings: holdings{}, ids: map[string]string{}}}, map[string]int{}
 	for first, end := 0, 0; first < len(j.Entries); first = end {
 		c, before := j.writer[first], &moments[len(moments)-1]
-		after := moment{holdings: maps.Clone(before.holdings), from: before.from}
+		after := moment{holdings: maps.Clone(before.holdings), ids: maps.Clone(before.ids), from: before.from}
 		for end = first; end == first || j.continuesBatch(end); end++ {
 			e := j.Entries[end]
-			after.holdings[e.Key], latest[e.Key] = strings.Fields(e.Values), end
+			after.holdings[e.Key], after.ids[e.Key], latest[e.Key] = strings.Fields(e.Values), e.ID, end
 		}
 
 		for _, e := range j.Entries[first:end] {
@@ -74,7 +79,7 @@ func (j *judge) replay() []moment {
 			}
 		}
 
-		before.to = never
+		before.to, before.next = never, c
 		if c != nil && c.Outcome == OK {
 			before.to = c.End
 		}

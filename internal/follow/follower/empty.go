@@ -1,8 +1,10 @@
 package follower
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"time"
 
@@ -21,6 +23,9 @@ const probeEvery = 250 * time.Millisecond
 // backlogPatience is how long the backlog that an opening watch has asked for may hold up the server's replies.
 const backlogPatience = 30 * time.Second
 
+// lastProbeLead is how long before its deadline a first load asks whether the server still answers.
+const lastProbeLead = time.Second
+
 // LoadOrStartEmpty is like WaitHydrated, but sets Status.EmptySince and returns nil if the server has not answered for
 // start.OutageLimit, or has not when the deadline of ctx passes. It fails if the server refuses the node.
 func (f *Follower) LoadOrStartEmpty(ctx context.Context) error {
@@ -32,9 +37,11 @@ func (f *Follower) LoadOrStartEmpty(ctx context.Context) error {
 		probed <- outage
 		cancel(refusal)
 	}()
+	lastProbed := make(chan error, 1)
+	go func() { lastProbed <- f.probeBeforeDeadline(waiting) }()
 	err := f.WaitHydrated(waiting)
 	cancel(nil)
-	outage := <-probed
+	outage := cmp.Or(<-probed, <-lastProbed)
 	switch cause := context.Cause(waiting); {
 	case err == nil || err != waiting.Err():
 		return err
@@ -99,6 +106,32 @@ func (f *Follower) awaitOutage(ctx context.Context) (outage, refusal error) {
 		return nil, nil
 	}
 	return outage, nil
+}
+
+// probeBeforeDeadline returns an error if the server neither answers nor sends a row in the last moments of ctx. Unlike
+// awaitOutage, it does not trust an open watch, which outlasts a hang for many seconds.
+func (f *Follower) probeBeforeDeadline(ctx context.Context) error {
+	deadline, ok := ctx.Deadline()
+	left := time.Until(deadline)
+	if !ok || backoff.Sleep(ctx, left-min(lastProbeLead, left/2)) != nil {
+		return nil
+	}
+
+	before := f.lastReceived()
+	err := badrow.AnswersWithin(ctx, f.cfg.Watcher, start.OutageLimit)
+	hasAnswered := err == nil || isRefusal(err) || errors.Is(err, kv.ErrBucketNotFound)
+	if hasAnswered || f.lastReceived() > before {
+		return nil
+	}
+	return fmt.Errorf("NATS has stopped answering: %w", err)
+}
+
+// lastReceived returns the revision of the last update that the watch has delivered, or 0.
+func (f *Follower) lastReceived() uint64 {
+	if s := f.Status(); s.whole != nil {
+		return s.whole.Received()
+	}
+	return 0
 }
 
 // probe returns why the first load can't go on, or nil.

@@ -41,9 +41,10 @@ from which these roles can't change the bucket: reader, syncer, node, observer a
   restorer   restores the artifacts in NATS; reader includes it
   exporter   lets a reader pass evicted rows on, and publish artifacts
 
-The user gets each role on each bucket. An existing user, named with --user, keeps all earlier permissions. With
---domain, each subject is printed with and without the domain, since a server in that domain checks the latter. The
-command ignores the environment and contexts.`, 0, &f.json,
+The user gets each role on each bucket. An existing user, named with --user, keeps its other permissions. If its login
+could grow too large, the nsc command also removes the subjects that a wildcard replaces. With --domain, each subject is
+printed with and without the domain, since a server in that domain checks the latter. The command ignores the
+environment and contexts.`, 0, &f.json,
 		func(context.Context, []string) error { return p.permissions(f) })
 	flags := c.Flags()
 	flags.StringSliceVar(&f.Buckets, "bucket", nil, "comma-separated bucket `names`")
@@ -83,8 +84,20 @@ func (p *program) permissions(f *permissionsFlags) error {
 		return cli.Usage("nsc list users shows the names", "user %q has an unprintable character", f.name)
 	case f.json:
 		p.PrintJSON(allow)
+	case f.name != "":
+		existing := whole
+		existing.Lean = isLean
+		update, err := existing.Update()
+		if err != nil {
+			return err
+		}
+		f.printNSC(p.Result, update)
+		if len(update.Remove) > 0 {
+			fmt.Fprintln(p.Stderr, "warning: nsc also removes the subjects of --rm from the user's deny lists")
+			fmt.Fprintln(p.Stderr, "hint: if you have denied the user one of them, leave out that line")
+		}
 	case f.format == "nsc":
-		f.printNSC(p.Result, allow)
+		f.printNSC(p.Result, natsperm.Update{Permissions: allow})
 	case f.format == "accounts":
 		accounts, err := f.Accounts()
 		if err != nil {
@@ -137,14 +150,17 @@ func serverBlock(allow natsperm.Permissions) string {
 }
 
 // printNSC prints a command for a POSIX shell.
-func (f *permissionsFlags) printNSC(w io.Writer, allow natsperm.Permissions) {
+func (f *permissionsFlags) printNSC(w io.Writer, update natsperm.Update) {
 	verb, name := "edit", f.name
 	if name == "" {
 		verb, name = "add", f.Buckets[0]+"-"+strings.Join(f.roles, "-")
 	}
 	fmt.Fprintf(w, "nsc %s user --name %s \\\n", verb, shell.Quote(name))
-	for _, subject := range allow.Publish {
+	for _, subject := range update.Remove {
+		fmt.Fprintf(w, "  --rm '%s' \\\n", subject)
+	}
+	for _, subject := range update.Publish {
 		fmt.Fprintf(w, "  --allow-pub '%s' \\\n", subject)
 	}
-	fmt.Fprintf(w, "  --allow-sub '%s'\n", strings.Join(allow.Subscribe, "' \\\n  --allow-sub '"))
+	fmt.Fprintf(w, "  --allow-sub '%s'\n", strings.Join(update.Subscribe, "' \\\n  --allow-sub '"))
 }

@@ -97,10 +97,14 @@ func (u User) streams() (names []string) {
 
 // addUncovered appends subject unless an entry of the list covers it.
 func addUncovered(list []string, subject string) []string {
-	if slices.ContainsFunc(list, func(entry string) bool { return covers(entry, subject) }) {
+	if isCovered(list, subject) {
 		return list
 	}
 	return append(list, subject)
+}
+
+func isCovered(list []string, subject string) bool {
+	return slices.ContainsFunc(list, func(entry string) bool { return covers(entry, subject) })
 }
 
 // covers reports whether an entry of an allow list matches subject. A wildcard in subject counts as one token.

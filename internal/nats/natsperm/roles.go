@@ -68,6 +68,8 @@ type User struct {
 	InboxPrefix string
 	// Lean leaves out what reader, writer and owner need only for rows that the bucket has evicted or lost.
 	Lean bool
+
+	hasRetired bool // adds retiredRights
 }
 
 // prefixed returns the form of a subject that the user's client publishes to.
@@ -142,7 +144,11 @@ func (u User) Permissions() (Permissions, error) {
 
 func (u User) published(bucket string) []Right {
 	heal := healRolesOf(u.Lean).rights(bucket)
-	return slices.Concat(Rights(bucket), FleetRights(bucket), HeartbeatRights(bucket), heal, SetupRights(bucket))
+	all := slices.Concat(Rights(bucket), FleetRights(bucket), HeartbeatRights(bucket), heal, SetupRights(bucket))
+	if u.hasRetired {
+		all = append(all, retiredRights(bucket)...)
+	}
+	return all
 }
 
 // granted returns the subjects of the rights that one of the user's roles has.

@@ -60,6 +60,7 @@ func TestAWriteOfOneRowMakesFewRequests(t *testing.T) {
 		limit int
 	}{
 		{[]string{"put", "Route", `{"tenant":"t","domain":"a"}`, "--wait"}, 24},
+		{[]string{"edit", "Route", "tenant=t", "domain=a", "--set", "node_id=n"}, 5},
 		{[]string{"apply", "--yes", "-f", routeFile(t)}, 9},
 	} {
 		relay := natstest.NewRelay(t, f.srv.Addr())

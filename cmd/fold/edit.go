@@ -22,39 +22,55 @@ import (
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
+const hintMoveRow = "to move a row, delete it and put the new one"
+
 type editCommand struct {
 	writeCommand
 	old     *kv.Update
 	decoded proto.Message // nil if the value is to be replaced
 	draft   bytes.Buffer  // the file as the editor gets it
+	// set and unset are the values of those flags.
+	set, unset []string
 }
 
 func (p *program) editVerb() *cobra.Command {
 	w := &editCommand{}
 	w.program = p
 	w.needsRow = true
-	c := w.command("edit TABLE FIELD=VALUE...", "Change one row of the bucket in an editor",
-		`Open a row as YAML in $VISUAL or $EDITOR, and write it unless someone else has changed it meanwhile.
+	c := w.command("edit TABLE FIELD=VALUE...", "Change some fields of one row of the bucket",
+		`Change a row that exists. Its deadline is kept, and so are the JSON members and protobuf fields that the schema lacks.
+You can't change the row's key.
 
-JSON members and protobuf fields that the schema lacks are kept, and so is the row's deadline unless you add $ttl. An
-unchanged or empty file writes nothing. After a failure the file is kept. The time in the editor does not count towards
---timeout.
+--set and --unset change the named fields in one write. If someone else changes the row meanwhile, the command reads it
+again, and keeps that change too. Name a nested field as spec.port, and the entry of a map as labels.env. Give a list,
+a map or a message in YAML or JSON, as in --set 'hosts=[a, b]'.
 
-The editor must block until the file is saved, as code --wait does. You can't change the row's key.
+Without those flags, open the row as YAML in $VISUAL or $EDITOR, and write it unless someone else has changed it
+meanwhile. To change the deadline, add $ttl. An unchanged or empty file writes nothing. After a failure the file is
+kept. The editor must block until the file is saved, as code --wait does. That time does not count towards --timeout.
 
 If a stored list's elements have members that the schema lacks, a mix of changed, added and removed elements may be
 refused. Make each kind of change separately.`, w.edit)
+	c.Flags().StringArrayVar(&w.set, "set", nil, "give a `field=value` without an editor; may be given more than once")
+	c.Flags().StringArrayVar(&w.unset, "unset", nil, "clear a `field` without an editor; may be given more than once")
 	addSecretsFlag(c, &w.showSecrets)
 	return c
 }
 
 func (w *editCommand) edit(ctx context.Context, args []string) error {
+	changes, err := w.changes() // first, since --set FIELD VALUE leaves a value in args, which may be a secret
+	if err != nil {
+		return err
+	}
 	key, err := w.wholeKey(args, "")
 	if err != nil {
 		return err
 	}
+	if len(changes) > 0 {
+		return w.editFields(ctx, key, changes)
+	}
 	if w.editor() == "" && w.keyboard == nil {
-		return cli.Usage("set EDITOR, or use fold put or fold apply", "there is no terminal for an editor")
+		return cli.Usage("give the changes with --set and --unset, or set EDITOR", "there is no terminal for an editor")
 	}
 	err = w.withBucket(ctx, func(ctx context.Context, b *natskv.Bucket, _ *progress) (err error) {
 		if w.old, err = w.current(ctx, b, key); err == nil && w.old == nil {
@@ -172,13 +188,18 @@ func (w *editCommand) edited(path string) (*kv.BatchOp, error) {
 	if row.Message, err = row.Complete(w.decoded); err != nil {
 		return nil, err
 	}
+	return w.update(row)
+}
+
+// update returns the write that makes the stored value read as row, or nil if it does already.
+func (w *editCommand) update(row rowtext.Row) (*kv.BatchOp, error) {
 	key, err := w.table.Key(row.Message, row.Vars)
 	var op kv.BatchOp
 	switch {
 	case err != nil:
 		return nil, err
 	case key != w.old.Key:
-		return nil, failure("to move a row, delete it and put the new one", "an edit can't change the key, and the file has %s", w.label(key))
+		return nil, failure(hintMoveRow, "an edit can't change the key, and the new row is %s", w.label(key))
 	case w.decoded == nil:
 		op, err = w.table.Encode(row.Message, row.Vars)
 	default:

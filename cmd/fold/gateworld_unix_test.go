@@ -261,6 +261,10 @@ func writePaths() map[string]writePath {
 		"fold edit": {false, true, true, keepsDeadline, direct(func(w *gateWorld, c client, _ rev) error {
 			return errorOf(w.command("cp "+w.file("edited.yaml", clientText(c)), "edit", "Client", "host="+c.GetHost()))
 		})},
+		"fold edit --set": {false, true, true, keepsDeadline, direct(func(w *gateWorld, c client, _ rev) error {
+			key := "host=" + c.GetHost()
+			return w.fold("edit", "Client", key, "--set", "token="+c.GetToken(), "--set", "note="+c.GetNote())
+		})},
 		"fold apply": {true, true, true, removesDeadline, direct(func(w *gateWorld, c client, _ rev) error {
 			return w.fold("apply", "--yes", "--force", "-f", w.file("rows.yaml", "Client: ["+clientText(c)+"]"))
 		})},

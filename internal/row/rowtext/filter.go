@@ -1,6 +1,7 @@
 package rowtext
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -17,11 +18,16 @@ import (
 
 // Filter selects the messages in which one field has a given value.
 type Filter struct {
+	fieldPath
+	want protoreflect.Value
+}
+
+// fieldPath leads from a table's message to a field, or to the entry of a map.
+type fieldPath struct {
 	// Field is the field's dotted path, in proto names.
 	Field string
 
 	steps []step
-	want  protoreflect.Value
 }
 
 // step is one field of a path. A map has the key of an entry too.
@@ -69,16 +75,16 @@ func ProtoPath(md protoreflect.MessageDescriptor, path string) string {
 	return strings.Join(names, ".")
 }
 
-// filterError is an error of NewFilter, with advice for the user.
-type filterError struct {
+// argumentError is an error in a path or its value, with advice for the user.
+type argumentError struct {
 	error
 	hint string
 }
 
-func (e filterError) Hint() string { return e.hint }
+func (e argumentError) Hint() string { return e.hint }
 
-func badFilter(hint, format string, args ...any) error {
-	return filterError{fmt.Errorf(format, args...), hint}
+func badArgument(hint, format string, args ...any) error {
+	return argumentError{fmt.Errorf(format, args...), hint}
 }
 
 // NewFilter returns the filter for a dotted path in a table's message md. The value is read as in a row.
@@ -97,10 +103,10 @@ func NewFilter(t *schema.Table, md protoreflect.MessageDescriptor, path, value s
 		md = s.element().Message()
 		switch {
 		case secret.Marked(fd) && !showSecrets:
-			return nil, badFilter("add --show-secrets",
+			return nil, badArgument("add --show-secrets",
 				"field %s is a secret, and a filter would reveal its value", f.Field)
 		case isUntyped(md):
-			return nil, badFilter("filter the output of --json with a program such as jq",
+			return nil, badArgument("filter the output of --json with a program such as jq",
 				"field %s is a %s, which a filter can't look into", f.Field, md.FullName())
 		case fd.IsMap():
 			var err error
@@ -110,19 +116,16 @@ func NewFilter(t *schema.Table, md protoreflect.MessageDescriptor, path, value s
 		}
 		switch single := isSingleValue(s.element()); {
 		case single && len(names) > 0:
-			return nil, badFilter("write "+f.Field+"=VALUE", "field %s has no fields", f.Field)
+			return nil, badArgument("write "+f.Field+"=VALUE", "field %s has no fields", f.Field)
 		case !single && len(names) == 0:
 			hint := "name one of its fields: " + strings.Join(f.fieldsOf(md), ", ")
-			return nil, badFilter(hint, "field %s is a message", f.Field)
+			return nil, badArgument(hint, "field %s is a message", f.Field)
 		}
 		f.steps = append(f.steps, s)
 	}
-	var r Reader
-	f.want = r.value(&node{kind: quoted, text: value}, f.steps[len(f.steps)-1].element(), func() protoreflect.Value {
-		return protoreflect.ValueOfMessage(dynamicpb.NewMessage(md))
-	})
-	if r.mistakes.Count > 0 {
-		return nil, badFilter("", "field %s: %s", f.Field, r.mistakes.List[0].Reason)
+	var err error
+	if f.want, err = ParseValue(f.steps[len(f.steps)-1].element(), value); err != nil {
+		return nil, badArgument("", "field %s: %w", f.Field, err)
 	}
 
 	for _, ix := range t.Indexes {
@@ -133,6 +136,23 @@ func NewFilter(t *schema.Table, md protoreflect.MessageDescriptor, path, value s
 		}
 	}
 	return f, nil
+}
+
+// ParseValue reads one value of a field that a row has as a scalar. Its error does not quote the text.
+func ParseValue(fd protoreflect.FieldDescriptor, text string) (protoreflect.Value, error) {
+	var r Reader
+	v := r.dynamicValue(&node{kind: quoted, text: text}, fd)
+	if r.mistakes.Count > 0 {
+		return v, errors.New(r.mistakes.List[0].Reason)
+	}
+	return v, nil
+}
+
+// dynamicValue is value for a field of a dynamic message.
+func (r *Reader) dynamicValue(n *node, fd protoreflect.FieldDescriptor) protoreflect.Value {
+	return r.value(n, fd, func() protoreflect.Value {
+		return protoreflect.ValueOfMessage(dynamicpb.NewMessage(fd.Message()))
+	})
 }
 
 // Compares reports whether the filter gives a value for a field of an index.
@@ -162,16 +182,16 @@ func (f *Filter) stepOf(path []protoreflect.FieldDescriptor) (s *step, isKey boo
 }
 
 // readKey takes the key of a map's entry from the start of names, and returns the other names.
-func (f *Filter) readKey(s *step, names []string) ([]string, error) {
+func (f *fieldPath) readKey(s *step, names []string) ([]string, error) {
 	if len(names) == 0 {
-		return nil, badFilter("write "+f.Field+".KEY=VALUE", "field %s is a map", f.Field)
+		return nil, badArgument("write "+f.Field+".KEY=VALUE", "field %s is a map", f.Field)
 	}
 	if isSingleValue(s.element()) { // no field can follow, so the key may have dots
 		names = []string{strings.Join(names, ".")}
 	}
 	key, err := parseScalar(&node{kind: quoted, text: names[0]}, s.field.MapKey())
 	if err != nil {
-		return nil, badFilter("", "field %s: invalid key: %w", f.Field, err)
+		return nil, badArgument("", "field %s: invalid key: %w", f.Field, err)
 	}
 	s.key = key.MapKey()
 	f.Field += "." + names[0]
@@ -179,7 +199,7 @@ func (f *Filter) readKey(s *step, names []string) ([]string, error) {
 }
 
 // fieldsOf returns the paths of the fields of md, which is the type of f.Field.
-func (f *Filter) fieldsOf(md protoreflect.MessageDescriptor) (paths []string) {
+func (f *fieldPath) fieldsOf(md protoreflect.MessageDescriptor) (paths []string) {
 	for i := range md.Fields().Len() {
 		paths = append(paths, strings.TrimPrefix(f.Field+"."+md.Fields().Get(i).TextName(), "."))
 	}
@@ -187,8 +207,8 @@ func (f *Filter) fieldsOf(md protoreflect.MessageDescriptor) (paths []string) {
 }
 
 // noField returns the error for a name that md lacks. md is the type of f.Field.
-func (f *Filter) noField(t *schema.Table, md protoreflect.MessageDescriptor, name string) error {
-	names, parent := new(Filter).fieldsOf(md), strings.TrimPrefix(f.Field+".", ".")
+func (f *fieldPath) noField(t *schema.Table, md protoreflect.MessageDescriptor, name string) error {
+	names, parent := new(fieldPath).fieldsOf(md), strings.TrimPrefix(f.Field+".", ".")
 	for _, v := range t.Vars {
 		if parent == "" && v.KeyOnly() {
 			names = append(names, v.Name)
@@ -198,7 +218,7 @@ func (f *Filter) noField(t *schema.Table, md protoreflect.MessageDescriptor, nam
 	if near := typo.Nearest(name, names); near != "" {
 		hint = "did you mean " + parent + near + "?"
 	}
-	return badFilter(hint, "table %s has no field %q", t.Message.Name(), parent+name)
+	return badArgument(hint, "table %s has no field %q", t.Message.Name(), parent+name)
 }
 
 // Matches reports whether the field has the value in m. Of a list, any element may have it. An unset scalar has its default.

@@ -38,8 +38,8 @@ func (p *program) editVerb() *cobra.Command {
 	w.program = p
 	w.needsRow = true
 	c := w.command("edit TABLE FIELD=VALUE...", "Change some fields of one row of the bucket",
-		`Change a row that exists. Its deadline is kept, and so are the JSON members and protobuf fields that the schema lacks.
-You can't change the row's key.
+		`Change a row that exists. Its deadline is kept, and so are the JSON members and protobuf fields that the schema
+lacks. You can't change the row's key.
 
 --set and --unset change the named fields in one write. If someone else changes the row meanwhile, the command reads it
 again, and keeps that change too. Name a nested field as spec.port, and the entry of a map as labels.env. Give a list,

@@ -21,9 +21,10 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-const matchHelp = `--match prints what an index with host, path or cidr yields, the most specific row first. Its value is a host, a path
-or an IP address. For a host and a path give a URL, such as shop.example/api. If the index also has a cidr, give the
-address in a second --match. Give each of the index's ordinary fields as FIELD=VALUE. Other fields filter the result.`
+const matchHelp = `--match prints what an index with host, path or cidr yields, the most specific row first.
+Its value is a host, a path or an IP address. For a host and a path give a URL, such as shop.example/api. If the index
+also has a cidr, give the address in a second --match. Give each of the index's ordinary fields as FIELD=VALUE. Other
+fields filter the result.`
 
 // rowMatch is the lookup that --match asks for.
 type rowMatch struct {

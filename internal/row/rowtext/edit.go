@@ -85,7 +85,8 @@ func Set(t Table, types Resolver, path, text string) (*Edit, error) {
 	if e.isSecret {
 		r.hideBelow()
 	}
-	if e.value = r.wholeField(&n, fd); r.mistakes.Count > 0 {
+	e.value = r.wholeField(&n, fd)
+	if r.mistakes.Count > 0 {
 		first := r.mistakes.List[0]
 		return nil, badArgument(hint, "field %s: %s", first.Field, first.Reason)
 	}

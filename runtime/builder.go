@@ -122,7 +122,7 @@ func (b *Builder) register(d *desc, opts []TableOption) (*view, error) {
 	}
 	c.warnOfIgnoredRules(b.o.Logger)
 	t := &table{codec: *c, position: len(b.tables), owns: c.Schema.Matches, hooks: o.hooks, derivations: o.derivations}
-	t.desc, t.followers = d, o.followers
+	t.desc, t.followers, t.allowsRejected = d, o.followers, o.allowsRejected
 	t.Table = c.WithLogger(b.o.Logger)
 	if t.indexes, err = index.Compile(t.Table, &t.codec); err != nil {
 		return nil, fmt.Errorf("register table %s: %w", c.Name, err)
@@ -294,10 +294,14 @@ func (b *Builder) prepare(ctx context.Context, f *Fold) error {
 		if err := t.load(ctx, b.store); err != nil {
 			return err
 		}
+		if err := t.lost.load(ctx); err != nil {
+			return err
+		}
 		if err := b.runLoad(ctx, t, &f.sink.timers.Worker); err != nil {
 			return err
 		}
 	}
+	f.sink.warnOfUnusable()
 	return nil
 }
 

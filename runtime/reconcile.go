@@ -31,7 +31,10 @@ import (
 // f may also return [CallAgainAfter]. Status.Reconcilers shows the keys that fail.
 //
 // A write that leaves the row equal causes no call. Nor does f's update of its own row, if it is made with f's context and
-// includes no other writer's change. A row that was deleted before Reconcile began gets no call; see [AfterFirstPass].
+// includes no other writer's change.
+//
+// The first pass also calls f with nil for the keys that were deleted in the last 24 hours, up to the table's latest
+// 100,000, even if an earlier Reconcile has handled them. For older deletes, see [AfterFirstPass].
 //
 // A node makes no calls while it can't apply updates, its store is damaged, or a table is unusable. If that lasts for 10 s,
 // Reconcile returns the reason, so that another node can take over. An outage of NATS does not end it.
@@ -215,7 +218,7 @@ func (r *reconciler) awaitLastingBar(ctx context.Context) error {
 }
 
 // listKeys subscribes to the changes, and then lists the keys.
-func (r *reconciler) listKeys(ctx context.Context, add func(key string)) error {
+func (r *reconciler) listKeys(ctx context.Context, q *reconcile.Queue) error {
 	r.t.feed.add(r.sub)
 	for row, err := range r.all(ctx, KeysOnly()).each {
 		if err != nil {
@@ -225,9 +228,9 @@ func (r *reconciler) listKeys(ctx context.Context, add func(key string)) error {
 		if err != nil {
 			return err
 		}
-		add(key)
+		q.List(key)
 	}
-	return nil
+	return r.listUnserved(ctx, q)
 }
 
 // publishTimeout bounds a worker's wait for a revision that the fold is about to publish.

@@ -61,7 +61,6 @@ func (b *Builder) checkStore(ctx context.Context, k *tableSink) error {
 			return err
 		}
 	}
-	k.warnOfUnusable()
 	return b.recordSecrets(ctx)
 }
 

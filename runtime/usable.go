@@ -8,6 +8,7 @@ import (
 
 // This file decides whether a table is unusable: the program's functions have rejected every row that the fold found at
 // its start. That points to a bad release, unless an earlier run had rejected the same values and was usable.
+// lostrows.go has the other reason for which a table is unusable.
 
 // failAtStart notes that a function has rejected a row before the fold had caught up.
 func (t *table) failAtStart(key string) { t.failedAtStart.Store(key) }
@@ -20,15 +21,25 @@ func (t *table) failedKey() string {
 
 // isUnusable implements TableStatus.Unusable.
 func (t *table) isUnusable() bool {
-	return t.failedKey() != "" && !t.hasServed.Load() && t.rejectedKeys.Load() > 0
+	rejectsAll := t.failedKey() != "" && !t.hasServed.Load() && t.rejectedKeys.Load() > 0
+	return !t.allowsRejected && (rejectsAll || t.lost.count() > 0)
 }
+
+const hintUnusable = "roll the program back, or correct or delete the rejected rows; " +
+	"if it is meant to reject them, pass the table's description to fold.AllowRejectedRows"
 
 // warnOfUnusable warns once for each table that keeps the fold from being ready.
 func (k *tableSink) warnOfUnusable() {
 	for _, t := range k.tables {
-		if t.isUnusable() && !t.warnedOfUnusable.Swap(true) {
+		if !t.isUnusable() || t.warnedOfUnusable.Swap(true) {
+			continue
+		}
+		if lost := t.lost.count(); lost > 0 {
+			k.log.Warn("fold: not ready, since the program rejects many rows that were accepted before",
+				"table", t.Name, "rows", lost, "of", t.lost.accepted.Load(), "hint", hintUnusable)
+		} else {
 			k.log.Warn("fold: not ready, since the program rejects every row of a table",
-				"table", t.Name, "key", t.failedKey(), "hint", "roll the program back, or correct or delete the rows")
+				"table", t.Name, "key", t.failedKey(), "hint", hintUnusable)
 		}
 	}
 }

@@ -27,8 +27,8 @@ type Config struct {
 	Limits
 	// Current waits until the table's rows are up to date. It fails only if its context ends.
 	Current func(context.Context) error
-	// List passes each key to add. It makes sure that Inbox gets every later change.
-	List  func(ctx context.Context, add func(key string)) error
+	// List adds the keys to a new queue. It makes sure that Inbox gets every later change.
+	List  func(context.Context, *Queue) error
 	Inbox *Inbox
 	// Work reads the job's row, and calls the user's function if the job needs that.
 	Work func(context.Context, Job) Result
@@ -64,7 +64,7 @@ func (g *Group) Run(ctx context.Context, c Config) error {
 		return err
 	}
 	queue := NewQueue(c.Limits)
-	if err := c.List(ctx, queue.List); err != nil {
+	if err := c.List(ctx, queue); err != nil {
 		return err
 	}
 	r.step(func() { r.queue = queue })

@@ -23,6 +23,8 @@ const (
 	freeEchoes       = 10
 	firstEchoPause   = 10 * time.Millisecond
 	longestEchoPause = time.Second
+
+	earlyRemovals = 1000
 )
 
 // Limits configures a Queue. All fields are positive.
@@ -44,6 +46,7 @@ type Queue struct {
 	lanes     [laneCount]lane
 	running   int
 	untried   int           // keys of the first pass whose first call has not ended
+	removals  int           // keys that ListRemoved has added
 	nextRetry time.Duration // no retry begins earlier
 	cleaning  bool
 }
@@ -80,12 +83,37 @@ const (
 // NewQueue returns an empty queue.
 func NewQueue(l Limits) *Queue { return &Queue{limits: l, entries: map[string]*entry{}} }
 
-// List adds a key of the first pass. All calls of List come before those of other methods.
-func (q *Queue) List(key string) {
-	e := &entry{key: key, untried: true}
-	q.entries[key] = e
+// List adds the key of a row to the first pass. All calls of List come first, then those of ListRejected, then those of
+// ListRemoved, and then those of other methods.
+func (q *Queue) List(key string) { q.list(&entry{key: key}) }
+
+func (q *Queue) list(e *entry) {
+	e.untried = true
+	q.entries[e.key] = e
 	q.untried++
 	q.schedule(e, 0)
+}
+
+// ListRejected adds a key whose value is rejected. Unless it has a row too, it gets a call only once it changes.
+func (q *Queue) ListRejected(key string) {
+	if q.entries[key] == nil {
+		q.entries[key] = &entry{key: key, again: Never}
+	}
+}
+
+// ListRemoved adds a key that was removed lately to the first pass, unless it is listed. The latest must come first.
+//
+// The first earlyRemovals go before the rows, since a row may have taken over the resource of a removed key. The others
+// go after the rows, so that a mass delete does not hold those up.
+func (q *Queue) ListRemoved(key string) {
+	if q.entries[key] != nil {
+		return
+	}
+	rank := time.Duration(-1) // that of a row is 0
+	if q.removals++; q.removals > earlyRemovals {
+		rank = 1
+	}
+	q.list(&entry{key: key, again: rank, absent: true})
 }
 
 // Change is the set of things that have happened to a row.

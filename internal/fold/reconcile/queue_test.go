@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -102,7 +103,7 @@ func TestCallsWithoutAPauseAreSlowedDownAndShown(t *testing.T) {
 		}
 		go g.Run(t.Context(), Config{
 			Limits: oneWorker().limits, Inbox: NewInbox(), Log: slog.New(slog.DiscardHandler), Current: context.Context.Err,
-			List:    func(_ context.Context, add func(string)) error { add("a"); return nil },
+			List:    func(_ context.Context, q *Queue) error { q.List("a"); return nil },
 			Work:    func(context.Context, Job) Result { return call(&calls) },
 			Cleanup: func(context.Context) Result { return call(&cleanups) },
 		})
@@ -117,4 +118,26 @@ func TestCallsWithoutAPauseAreSlowedDownAndShown(t *testing.T) {
 			t.Errorf("status %+v", s)
 		}
 	})
+}
+
+func TestOnlyTheLatestRemovalsGoBeforeTheRows(t *testing.T) {
+	q := oneWorker()
+	q.List("a row")
+	q.ListRemoved("a row")
+	for i := range 2 * earlyRemovals {
+		q.ListRemoved(fmt.Sprint("removed ", i))
+	}
+
+	var order []string
+	for job, ok := q.Take(time.Second, free); ok; job, ok = q.Take(time.Second, free) {
+		if !job.Needs(Gone) {
+			t.Fatalf("key %q needs no call, want one", job.Key)
+		}
+		order = append(order, job.Key)
+		q.Finish(job, Outcome{Seen: Gone}, time.Second)
+	}
+	if at := slices.Index(order, "a row"); at != earlyRemovals || len(order) != 2*earlyRemovals+1 || q.Untried() != 0 {
+		t.Errorf("the row has call %d of %d, and %d keys are untried; want %d of %d, and none",
+			at, len(order), q.Untried(), earlyRemovals, 2*earlyRemovals+1)
+	}
 }

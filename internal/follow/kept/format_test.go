@@ -74,6 +74,7 @@ func TestFormatOfPages(t *testing.T) {
 		{Row: Row{Key: "c", Value: []byte("C"), Revision: 4, UnixNano: 4, Unconfirmed: true}},
 		{
 			Row:      Row{Key: "d", Value: []byte("bad"), Revision: 6, UnixNano: 6},
+			Rejected: true,
 			LastGood: &Row{Key: "d", Value: []byte("good"), Revision: 5, UnixNano: 5},
 		},
 	}})

@@ -52,8 +52,11 @@ func Read(g store.Getter, key string, unmarkedTo uint64) (*Row, error) {
 // rowOf returns the row of an encoded record, without what the store has beside that. Its value aliases raw.
 func rowOf(key string, raw []byte) (Row, error) {
 	r, err := store.ParseRecord(raw)
-	row := Row{Key: key, Value: r.Value, ContentType: r.ContentType, Revision: r.Version.Seq(), UnixNano: r.UnixNano}
-	return row, err
+	return rowOfRecord(key, r), err
+}
+
+func rowOfRecord(key string, r store.Record) Row {
+	return Row{Key: key, Value: r.Value, ContentType: r.ContentType, Revision: r.Version.Seq(), UnixNano: r.UnixNano}
 }
 
 // Update returns the put that the bucket had.

@@ -55,6 +55,8 @@ type PageRow struct {
 	Row
 	// Bare is true if the value was left out.
 	Bare bool
+	// Rejected is true if the node has rejected the value.
+	Rejected bool
 	// LastGood is the value that the node serves because it has rejected that of the row, or nil.
 	LastGood *Row
 }
@@ -104,9 +106,11 @@ func parseRow(key string, notes, record, lastGood []byte) (row PageRow, err erro
 	if n < 0 {
 		return row, protowire.ParseError(n)
 	}
-	if row.Row, err = rowOf(key, record); err != nil {
+	newest, err := store.ParseRecord(record)
+	if err != nil {
 		return row, err
 	}
+	row.Row, row.Rejected = rowOfRecord(key, newest), newest.Rejected
 	row.Bare, row.Unconfirmed = notes[0]&flagBare != 0, notes[0]&flagUnconfirmed != 0
 	row.TTL = time.Duration(protowire.DecodeZigZag(ttl))
 	if len(lastGood) > 0 {

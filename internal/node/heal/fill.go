@@ -144,6 +144,7 @@ func (x *filler) attempt(ctx context.Context) (err error) {
 			return err
 		}
 		x.takeLastGood(ctx, a)
+		x.compareVerdicts(ctx, a)
 		x.listen(true)
 	}
 	x.search.dropPass()

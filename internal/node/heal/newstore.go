@@ -181,26 +181,39 @@ func (x *filler) takeLastGood(ctx context.Context, a *follower.Attempt) {
 			continue
 		}
 		if pass, err := a.BeginPass(o, prefixes, true); err == nil {
-			isElsewhere := func(key string) bool { return len(kept.Overlap(prefixes, []string{key})) == 0 }
 			p := &paging{filler: x, pass: pass, peer: source{Offer: o}}
-			_ = p.takeKeys(ctx, slices.DeleteFunc(slices.Clone(keys), isElsewhere))
+			_ = p.takeKeys(ctx, keysUnder(prefixes, keys))
 			pass.Close()
 		}
 	}
 }
 
+// keysUnder returns the keys that begin with one of the prefixes.
+func keysUnder(prefixes, keys []string) []string {
+	isElsewhere := func(key string) bool { return len(kept.Overlap(prefixes, []string{key})) == 0 }
+	return slices.DeleteFunc(slices.Clone(keys), isElsewhere)
+}
+
 // rejectedKeys returns the keys of the kept tables that have a rejected value, and no good one.
 func (x *filler) rejectedKeys(ctx context.Context) (keys []string, err error) {
-	rows := x.f.Store()
-	err = store.Each(ctx, rows, store.WithPrefix(layout.RejectionPrefix("")), func(it store.Iterator) (bool, error) {
-		key := store.NATSKey(it.Key())
-		lastGood, _, err := layout.LastGood(rows, key)
-		if lastGood == nil && x.f.StoresRow(key) && kv.ValidKey(key) == nil {
-			keys = append(keys, key)
-		}
-		return len(keys) < maxLastGood, err
+	err = x.eachUnserved(ctx, "", func(key string) (bool, error) {
+		keys = append(keys, key)
+		return len(keys) < maxLastGood, nil
 	})
 	return keys, err
+}
+
+// eachUnserved visits those of such keys that have a prefix.
+func (x *filler) eachUnserved(ctx context.Context, prefix string, visit func(key string) (more bool, _ error)) error {
+	rows, rejected := x.f.Store(), store.WithPrefix(layout.RejectionPrefix(prefix))
+	return store.Each(ctx, rows, rejected, func(it store.Iterator) (bool, error) {
+		key := store.NATSKey(it.Key())
+		lastGood, _, err := layout.LastGood(rows, key)
+		if err != nil || lastGood != nil || !x.f.StoresRow(key) || kv.ValidKey(key) != nil {
+			return true, err
+		}
+		return visit(key)
+	})
 }
 
 // lackError says why a new store waits for evicted rows.

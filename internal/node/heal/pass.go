@@ -318,9 +318,17 @@ func (x *filler) isOwn(row kept.PageRow) bool {
 
 // takeKeys takes the rows with some keys.
 func (p *paging) takeKeys(ctx context.Context, keys []string) error {
+	return askForKeys(keys, func(q *kept.PageQuestion) (*kept.Page, error) {
+		page, _, err := p.take(ctx, q)
+		return page, err
+	})
+}
+
+// askForKeys calls ask with questions for some keys, until its pages have covered them all.
+func askForKeys(keys []string, ask func(*kept.PageQuestion) (*kept.Page, error)) error {
 	for len(keys) > 0 {
 		q := &kept.PageQuestion{Question: kept.Question{Old: kept.Old{UpTo: math.MaxUint64}, Keys: kept.FirstKeys(keys)}}
-		page, _, err := p.take(ctx, q)
+		page, err := ask(q)
 		if err != nil {
 			return err
 		}

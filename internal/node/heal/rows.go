@@ -29,7 +29,8 @@ const (
 	rowsOfComplete, rowsOfAny = "rows-0", "rows-any"
 	// rowsOfScopes is under the series of the whole bucket. One node of each narrower scope gets its questions.
 	rowsOfScopes = "rows-scoped"
-	// offersGroup is there too. One node of each scope, set of tables and degree of doubt gets its questions.
+	// offersGroup is there too. One node of each scope, set of tables, degree of doubt and kept.RejectionClass gets its
+	// questions.
 	offersGroup = "offers"
 	// pagesGroup and a node's name are the group that has only that node.
 	pagesGroup = "pages-"

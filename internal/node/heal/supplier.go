@@ -18,6 +18,7 @@ import (
 	"github.com/typedfold/fold/internal/follow/kept"
 	"github.com/typedfold/fold/internal/nats/natsperm"
 	"github.com/typedfold/fold/internal/nats/peerask"
+	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
@@ -91,7 +92,9 @@ func (s *supplier) stop() {
 // groupsOf returns the groups for the store as it is now.
 func (s *supplier) groupsOf(log int64) (groups, error) {
 	o, err := s.readOffer()
-	kind := sha256.Sum256(fmt.Append(nil, o.Prefixes, o.Kept, o.Dropped, o.Doubt(), o.SawEviction))
+	rejected, _, _ := rowcodec.LoadCounter(s.rows, rowcodec.MetaRejected) // the fold reports a store that fails
+	class := kept.RejectionClass(rejected)
+	kind := sha256.Sum256(fmt.Append(nil, o.Prefixes, o.Kept, o.Dropped, o.Doubt(), o.SawEviction, class))
 	isComplete := o.Missed.UpTo(o.Prefixes) == 0 && !o.Unconfirmed
 	return groups{log: log, kind: fmt.Sprintf("%.8x", kind), isComplete: isComplete}, err
 }

@@ -26,7 +26,9 @@ func TestReconcileWaitsForARebuild(t *testing.T) {
 		defer cancel()
 		var calls atomic.Int64
 		err := p.Counter.Reconcile(ctx, func(_ context.Context, key tf.CounterKey, row *pb.Counter) error {
-			calls.Add(1)
+			if _, hasRow := totals[key]; hasRow || row != nil { // the keys that were deleted get a call too
+				calls.Add(1)
+			}
 			if row.GetTotal() != totals[key] {
 				w.Errorf("%v: got %v, want a total of %d", key, row, totals[key])
 			}

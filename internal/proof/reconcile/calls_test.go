@@ -63,7 +63,7 @@ func TestRowsOnDiskAreNotActedOn(t *testing.T) {
 		want(t, "loading", w.status().Loading, true)
 		w.Reconnect()
 		pass(time.Minute)
-		w.wantCalls("after catching up", "a=2")
+		w.wantCalls("after catching up", "a=2 b=0")
 	})
 }
 

@@ -117,6 +117,9 @@ const (
 	// MetaUsable, followed by the full name of a table's message, is a revision up to which the table was usable
 	// despite its rejected values.
 	MetaUsable = "usable."
+	// MetaLost, followed by the same, is the number of rows that were accepted, and that a release has rejected at its
+	// start. It goes once a start has found the table usable.
+	MetaLost = "lost."
 	// MetaRejected is the number of keys whose newest value is rejected.
 	MetaRejected = "rejected"
 )

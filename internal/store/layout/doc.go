@@ -44,11 +44,11 @@
 // The others are described where they are written:
 //
 //	follower    mirrored, aging, caught-up, load-doubt, large-keys, purge-seen
-//	rowcodec    rejected, and each table's count. and secret.
-//	migrate     each table's schema., fields., owned. and earlier.
+//	rowcodec    rejected, and each table's count., usable. and secret.
+//	migrate     each table's schema., fields., owned., earlier. and lost.
 //	index       index., for each index that is built, and for the rules that each table's rows have passed
-//	layout      complete, confirmed, index.(erasing), and until a start has ended, index.(adopted) and each table's
-//	            checkpoints
+//	layout      complete, confirmed, index.(erasing), each table's removed., and until a start has ended,
+//	            index.(adopted) and each table's checkpoints
 //	groups      index.(groups), which lists the indexes that a row file should have
 //	journal     journal, which counts the commits
 //	projection  projection, takeover, incomplete, origin

@@ -218,6 +218,7 @@ func (b *Builder) start(ctx context.Context) (_ *Fold, err error) {
 	if err := b.openJournal(f, &cfg); err != nil {
 		return nil, fmt.Errorf("start the node of bucket %q: open the journal: %w", b.name, err)
 	}
+	f.eraseSecretsAtRepairs(&cfg)
 	f.warnOfUnmatchedScope()
 	f.begin(cfg)
 	if f.sink.journal != nil {

@@ -20,6 +20,7 @@ import (
 	"github.com/typedfold/fold/internal/sys/failure"
 	"github.com/typedfold/fold/internal/sys/task"
 	"github.com/typedfold/fold/runtime/artifact"
+	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -105,6 +106,7 @@ func (k *erasingSink) BeginCommit(batches []*follower.Batch, ops []store.Op) ([]
 		if len(k.secrets) > 0 {
 			k.stageUnmatched(b, firstTo)
 		}
+		k.stageRanges(b, firstTo)
 	}
 	if len(k.secrets) > 0 {
 		k.stageLastGood(ops)
@@ -122,6 +124,75 @@ func (k *erasingSink) stageUnmatched(b *follower.Batch, firstTo uint64) {
 		if i := k.secrets.Index(u.Key); i >= 0 && erases {
 			k.stageSecret(i, erase.Row(u.Key))
 		}
+	}
+}
+
+// stageRanges adds the rows under each range marker, with the index entries of their tables.
+func (k *erasingSink) stageRanges(b *follower.Batch, firstTo uint64) {
+	for i := range b.Updates {
+		r, ok := erase.RangeOf(&b.Updates[i])
+		if !ok || (firstTo != 0 && b.Updates[i].Version.Seq() <= firstTo) {
+			continue
+		}
+
+		rows := erase.Prefix(store.AppendKey(nil, store.SpaceData, r.Prefix()))
+		k.queue.Stage(erase.Routine, rows) // the program may lack their table
+		for _, t := range k.tables {
+			if r.Overlaps(t.Schema.Prefix()) {
+				c, _ := erase.Decide(k.kinds[t.position], kv.OpPurge, kv.ReasonUser, false)
+				k.queue.Stage(c, rows)
+				k.queue.Stage(c, k.indexes[t.position])
+			}
+		}
+		for filter := range k.secrets {
+			if r.Overlaps(k.secrets.Prefix(filter)) {
+				k.stageSecret(filter, rows)
+			}
+		}
+	}
+}
+
+// isOnlyMarker reports whether u is a range marker or its expiry, and not also the removal of a row. t is the table
+// whose pattern matches its key, or nil.
+func isOnlyMarker(u *kv.Update, t *table) bool {
+	if u.Op == OpPut {
+		return false
+	}
+	_, isMarker := erase.RangeOfKey(u.Key)
+	return isMarker && (t == nil || !t.ValidKey(u.Key))
+}
+
+// addRangeMarkers passes the range markers of a commit to the journal, if there is one.
+func (r *recorder) addRangeMarkers(batches []*follower.Batch) {
+	if r == nil || !r.Recording() {
+		return
+	}
+	for _, b := range batches {
+		r.AddRangeMarkers(b.Updates)
+	}
+	if r.upcoming.Cursor.SeenEvicting {
+		r.AssumeRangesPurged(r.fold.sink.secrets)
+	}
+}
+
+// eraseSecretsAtRepairs has the store erase the earlier values of all secrets when a repair begins, if the log evicts.
+// It may have evicted a purge marker whose key the store has no row for, so that the repair changes nothing there.
+func (f *Fold) eraseSecretsAtRepairs(cfg *follower.Config) {
+	k, isErasing := cfg.Handler.(*erasingSink)
+	if !isErasing || len(k.secrets) == 0 {
+		return
+	}
+	journal, wasReloading := cfg.Journal, k.first.Open // the first load is no repair
+	cfg.Journal = func(u follower.Upcoming) {
+		if journal != nil {
+			journal(u)
+		}
+		if u.Reloads && !wasReloading && u.Cursor.SeenEvicting {
+			for i := range k.secrets {
+				k.stageSecret(i, erase.Prefix(store.AppendKey(nil, store.SpaceData, k.secrets.Prefix(i))))
+			}
+		}
+		wasReloading = u.Reloads
 	}
 }
 

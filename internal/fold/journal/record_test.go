@@ -32,7 +32,7 @@ func TestEarlierVersionsPassOverAnAuthor(t *testing.T) {
 			t.Errorf("the history since %+v has the author as a change", since)
 		}
 	}
-	if label.erases() || label.Unmarked() || (purges{"a": 9}).erased(label) {
+	if label.erases() || label.Unmarked() || (&purges{keys: map[string]uint64{"a": 9}}).erased(label) {
 		t.Error("the author counts as a removal, or is erased")
 	}
 }

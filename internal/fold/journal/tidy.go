@@ -67,22 +67,29 @@ func (w *Writer) rewrite(s *segment, data []byte) error {
 }
 
 // purges has the revision of each key's last entry that erases the earlier ones.
-type purges map[string]uint64
+type purges struct {
+	keys   map[string]uint64
+	ranges ranges
+}
 
-func (p purges) add(e *Entry) {
+func (p *purges) add(e *Entry) {
+	p.ranges.add(e)
 	if e.erases() {
-		p[e.Key] = max(p[e.Key], e.At.Revision)
+		if p.keys == nil {
+			p.keys = map[string]uint64{}
+		}
+		p.keys[e.Key] = max(p.keys[e.Key], e.At.Revision)
 	}
 }
 
 // erased reports whether e precedes such an entry. The entry of a sweep, an audit or a repair has the revision of the next update.
-func (p purges) erased(e *Entry) bool {
-	at := p[e.Key]
+func (p *purges) erased(e *Entry) bool {
+	at := p.keys[e.Key]
 	return e.At.Revision < at || e.At.Revision == at && (e.Op == kv.OpAgedOut || e.Repaired && !e.erases())
 }
 
 // erase adds a segment's purges to p. It returns the segment without its erased entries, or nil if it has none.
-func (p purges) erase(data []byte) (rest []byte) {
+func (p *purges) erase(data []byte) (rest []byte) {
 	all := records(data)
 	if len(all) == 0 {
 		return nil
@@ -92,13 +99,17 @@ func (p purges) erase(data []byte) (rest []byte) {
 			p.add(&e)
 		}
 	}
-	if len(p) == 0 {
+	if len(p.keys) == 0 && p.ranges.isEmpty() {
 		return nil
 	}
-	return without(data, all, p.erased)
+	return without(data, all, func(e *Entry) bool {
+		p.ranges.blank(e)
+		return p.erased(e)
+	})
 }
 
 // without returns a segment, given with its records, without some entries. It returns nil if there are none.
+// erased may also remove the old value of an entry that stays.
 func without(data []byte, all []record, erased func(*Entry) bool) []byte {
 	if len(all) == 0 {
 		return nil
@@ -108,9 +119,11 @@ func without(data []byte, all []record, erased func(*Entry) bool) []byte {
 	for _, r := range all[1:] {
 		kept.reset()
 		for e := range r.entries() {
+			hadOld := e.Old.Exists
 			if erased(&e) {
 				changed = true
 			} else {
+				changed = changed || hadOld != e.Old.Exists
 				kept.add(&e)
 			}
 		}

@@ -67,6 +67,7 @@ type Writer struct {
 	cfg    Config
 	files  Files
 	former []Table // constant after Open
+	recent recentRanges
 
 	// The commit in progress.
 	next         state
@@ -343,6 +344,7 @@ func (w *Writer) Add(e *Entry) {
 			e.At.Revision, e.Skip = w.before+1, w.next.skip
 		}
 	}
+	w.recent.keepOut(e, w.next.Log)
 	if e.Unmarked() {
 		w.nextUnmarked = e.At
 	}

@@ -55,7 +55,8 @@ func invalidKey(err error) string { return "!(" + err.Error() + ")" }
 func invalidPrefix(err error) rawPrefix { return rawPrefix{text: invalidKey(err), err: err} }
 
 func (buf *keyBuffer) prefix(key []byte, err error, tokens int) rawPrefix {
-	if tokens == 0 {
+	isAll := tokens == 0
+	if isAll {
 		key, err = key[:0], nil
 	}
 	for i, c := range key {
@@ -71,7 +72,7 @@ func (buf *keyBuffer) prefix(key []byte, err error, tokens int) rawPrefix {
 	if err != nil {
 		return invalidPrefix(err)
 	}
-	return rawPrefix{text: text}
+	return rawPrefix{text: text, isAll: isAll}
 }
 
 // under returns the prefix of the keys that continue key, whose tail is parent.

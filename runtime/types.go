@@ -136,6 +136,8 @@ type rawPrefix struct {
 	_    [0]func() // not comparable
 	text string
 	err  error
+	// isAll tells the prefix of a table whose keys begin with a variable from the zero value.
+	isAll bool
 }
 
 // String returns the prefix of NATS keys. For an invalid prefix it returns "!(reason)", which a scope refuses.

@@ -10,6 +10,8 @@ import (
 	"github.com/typedfold/fold"
 	domainsv1 "github.com/typedfold/fold/examples/routes/gen/domains/v1"
 	"github.com/typedfold/fold/examples/routes/gen/domains/v1/domainsv1fold"
+	routesv1 "github.com/typedfold/fold/examples/routes/gen/routes/v1"
+	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
 	"github.com/typedfold/fold/internal/testkit/sandbox"
 )
 
@@ -53,4 +55,25 @@ func Example_secrets() {
 	// Output:
 	// [shop.example]
 	// <nil>
+}
+
+func Example_offboarding() {
+	ctx, nc, dir, stop := sandbox.Start("edge")
+	defer stop()
+	db, err := fold.Open(ctx, nc, dir, routesv1fold.Edge)
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer db.Close()
+	for _, tenant := range []string{"acme", "globex"} {
+		route := &routesv1.Route{Tenant: tenant, Domain: tenant + ".example", Origin: "web:80"}
+		if _, err := db.Tables.Route.Put(ctx, route); err != nil {
+			log.Fatal(err)
+		}
+	}
+
+	deleted, err := db.Tables.Route.DeleteAll(ctx, routesv1fold.RouteByTenant("acme"), fold.Purge())
+	fmt.Println(deleted, err)
+	// Output:
+	// 1 <nil>
 }

@@ -36,6 +36,8 @@ type BatchOp struct {
 	Put PutOptions
 	// Purge makes a delete remove the key's history too.
 	Purge bool
+	// Loose lets a revert undo the operation without the rest of its batch, and the rest without it.
+	Loose bool
 }
 
 // Batch is a set of writes that are applied atomically. A key may appear only once.
@@ -48,6 +50,18 @@ type Batch struct {
 	// *FenceMovedError, which takes precedence over other conflicts. It requires a Fencer. Operations must not set a
 	// fence of their own.
 	Fence uint64
+}
+
+// Bound returns the number of rows that a revert must undo together.
+func (b Batch) Bound() (rows int) {
+	for i := range b.Ops {
+		op := &b.Ops[i]
+		writesRow := op.Kind <= BatchDelete && !Reserved(op.Key)
+		if writesRow && !op.Loose {
+			rows++
+		}
+	}
+	return rows
 }
 
 // Batcher is an optional interface of a Bucket that supports atomic batches.

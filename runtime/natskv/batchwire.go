@@ -30,6 +30,7 @@ type batchAttempt struct {
 	id    string
 	ops   []kv.BatchOp
 	lead  int // messages before those of the operations
+	bound int // see kv.Batch.Bound
 	msgs  []*nats.Msg
 	inbox string
 	// replies is our own channel, since SubscribeSync allocates 512 KiB. It is nil for up to two messages. They are
@@ -143,6 +144,7 @@ func (o *batchAttempt) build(s *batchWrite) error {
 	limit := o.b.api.Conn.MaxPayload()
 	n := o.lead + len(o.ops)
 	carrier := s.carrier()
+	o.bound = s.batch.Bound()
 	for number := 1; number <= n; number++ {
 		key, h, value := o.message(s, number, carrier)
 		if size := jsclient.MessageSize(h, value); size > limit {
@@ -176,6 +178,11 @@ func (o *batchAttempt) message(s *batchWrite, number, carrier int) (string, nats
 		check.set(o.b, h, s.expect[i])
 		if claim := s.call.claims.Of(key).ID; claim != "" && number > 1 {
 			h[kvstream.HeaderMsgID] = []string{claim}
+		}
+		if op.Loose {
+			h[kvstream.HeaderBatchBound] = []string{"0"}
+		} else if o.bound > 1 {
+			h[kvstream.HeaderBatchBound] = []string{strconv.Itoa(o.bound)}
 		}
 	}
 	if s.forever {
@@ -224,7 +231,7 @@ func (b *Bucket) opHeader(op *kv.BatchOp) nats.Header {
 // hasRoomFor reports whether a message of this size stays within the limits, also with the headers of its conditions
 // and of a batch.
 func (b *Bucket) hasRoomFor(size int64) bool {
-	const batchRoom = 192
+	const batchRoom = 210
 	size += idRoom + batchRoom + int64(len(b.stream.Prefix))
 	limit := int64(b.stream.Settings.Load().Config.MaxMsgSize)
 	return (limit <= 0 || size <= limit) && size <= b.api.Conn.MaxPayload()

@@ -27,12 +27,19 @@ func TestFormatOfHeaders(t *testing.T) {
 		{Kind: kv.BatchPut, Key: "first", Value: []byte("{}"), Put: asJSON},
 		{Kind: kv.BatchDelete, Key: "second"},
 	}}))
+	testkit.Value(b.WriteBatch(ctx, kv.Batch{Ops: []kv.BatchOp{
+		{Kind: kv.BatchPut, Key: "payer"},
+		{Kind: kv.BatchPut, Key: "payee"},
+		{Kind: kv.BatchPut, Key: "loose", Loose: true},
+	}}))
 
 	stream := testkit.Value(js.Stream(ctx, "KV_b"))
 	for key, headers := range map[string]map[string]string{
 		"one":    {"Fold-Author": "alice", "Content-Type": "application/json"},
 		"first":  {"Fold-Author": "alice", "Content-Type": "application/json", "Fold-Batch": "1/2"},
 		"second": {"Fold-Author": "alice", "KV-Operation": "DEL", "Fold-Batch": "2/2"},
+		"payer":  {"Fold-Batch": "1/3", "Fold-Bound": "2"},
+		"loose":  {"Fold-Batch": "3/3", "Fold-Bound": "0"},
 	} {
 		stored := testkit.Value(stream.GetLastMsgForSubject(ctx, "$KV.b."+key))
 		for name, want := range headers {

@@ -45,6 +45,7 @@ func (l *Log) writeBatch(ctx context.Context, b kv.Batch) (kv.Version, error) {
 		}
 	}
 	var rev uint64
+	bound := uint16(b.Bound())
 	for i := range b.Ops {
 		op := &b.Ops[i]
 		h := putHeader(op.Put)
@@ -55,6 +56,7 @@ func (l *Log) writeBatch(ctx context.Context, b kv.Batch) (kv.Version, error) {
 			h = header{op: protocol.KVOperationDel}
 		}
 		h.batchSeq, h.batchLen = uint16(i+1), uint16(len(b.Ops))
+		h.batchBound, h.loose = bound, op.Loose
 		rev = l.write(op.Key, op.Value, h)
 	}
 	if e.answerLost {

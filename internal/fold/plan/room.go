@@ -39,8 +39,8 @@ func (w *writer) adaptToRoom(ctx context.Context, part []*Change, err error) boo
 
 // byGrowth orders the puts so that those which make room come first. Deletes stay last.
 func byGrowth(a, b *Change) int {
-	if a.Kind == Delete || b.Kind == Delete {
-		return cmp.Compare(a.Kind, b.Kind)
+	if a.stage() != 0 || b.stage() != 0 {
+		return byStage(a, b)
 	}
 	return cmp.Compare(len(a.New.Bytes)-len(a.Old.Bytes), len(b.New.Bytes)-len(b.Old.Bytes))
 }

@@ -42,6 +42,8 @@ type Change[K Key, V proto.Message] struct {
 	Time     time.Time
 	// Author is the label that the writer has claimed, or "".
 	Author string
+	// Batch is the revision of the change's batch, or 0 for a single write and for one of a plan.
+	Batch Seq
 }
 
 // Log yields the changes of the rows in a prefix after a time, oldest first. The zero time selects all that the journal has; for
@@ -52,7 +54,7 @@ func (t *Table[K, V]) Log(ctx context.Context, p Prefix[K], since time.Time) ite
 	return func(yield func(Change[K, V], error) bool) {
 		err := t.v.log(ctx, p.raw, since, func(c *journal.Change, k anyKey, before, after any) bool {
 			out := Change[K, V]{Key: *k.(*K), Op: c.Op, Rejected: c.Rejected, Revision: Seq(c.At.Revision), Time: time.Unix(0, c.At.UnixNano)}
-			out.Author = c.Author
+			out.Author, out.Batch = c.Author, Seq(c.Batch.Revision())
 			out.Old, _ = before.(V)
 			out.New, _ = after.(V)
 			return yield(out, nil)
@@ -83,6 +85,11 @@ type RevertOptions struct {
 	By string
 	// AllowDuplicates restores a row even if another has taken its unique value, or another spelling of its key.
 	AllowDuplicates bool
+	// Batch, if not 0, undoes the batch with this revision. It can't be combined with To, ToRevision, Until,
+	// Purged or By.
+	Batch Seq
+	// Partial restores each selected row, even if that undoes only a part of a batch.
+	Partial bool
 }
 
 // Reverted is the result of Revert. Keys are in the order of their text.
@@ -101,12 +108,19 @@ type Reverted[K Key] struct {
 	Unsure []K
 	// First and Last are the revisions of the first and the last write, or 0. To undo them, revert to First-1 until Last.
 	First, Last Seq
+	// Batches has the revisions of the batches that were left, since they could not be undone whole. Held has the
+	// rows that were left alone only for that reason.
+	Batches []Seq
+	Held    []K
 }
 
 // Revert gives the rows in a prefix the values that this node read at an earlier time, and returns once the fold has applied
 // that. It writes each row to the bucket, with its content type and its deadline, on condition that the row has
-// not been written since. The writes are not atomic; after an error the result lists those that are known
-// to be done.
+// not been written since. The revert as a whole is not atomic; after an error the result lists the writes that
+// are known to be done.
+//
+// A batch is undone atomically, or else it is left and the error matches ErrRevertIncomplete. So it is left if it has
+// changed a row outside the prefix, also one of another table. The writes of Plan.Apply don't count as a batch.
 //
 // If the journal does not have the rows at that time, nothing is written and the error matches ErrNotCovered. That includes
 // a point past the bucket's end, and a prefix with neither rows nor changes. If a row is Lost, or is Later although the options
@@ -115,8 +129,12 @@ type Reverted[K Key] struct {
 //
 //go:noinline
 func (t *Table[K, V]) Revert(ctx context.Context, p Prefix[K], o RevertOptions) (r Reverted[K], err error) {
-	lists := [...]*[]K{listRestored: &r.Restored, listDeleted: &r.Deleted, listLater: &r.Later, listLost: &r.Lost, listUnsure: &r.Unsure}
-	r.First, r.Last, err = t.v.revert(ctx, p.raw, o, func(list int, k anyKey) { *lists[list] = append(*lists[list], *k.(*K)) })
+	lists := [...]*[]K{
+		listRestored: &r.Restored, listDeleted: &r.Deleted, listLater: &r.Later, listLost: &r.Lost,
+		listUnsure: &r.Unsure, listHeld: &r.Held,
+	}
+	add := func(list int, k anyKey) { *lists[list] = append(*lists[list], *k.(*K)) }
+	r.First, r.Last, r.Batches, err = t.v.revert(ctx, p.raw, o, add)
 	return r, err
 }
 
@@ -127,10 +145,13 @@ const (
 	listLater
 	listLost
 	listUnsure
+	listHeld
 )
 
-// withHistory calls use with the journal of the rows in a prefix, while their snapshot is open.
-func (v *view) withHistory(ctx context.Context, p rawPrefix, since protocol.Point, use func(*journal.History) error) (err error) {
+// withHistory calls use with the journal of the rows in a prefix, while their snapshot is open. It adds the rows to q.
+func (v *view) withHistory(
+	ctx context.Context, p rawPrefix, q journal.Query, use func(*journal.History) error,
+) (err error) {
 	t := v.t
 	live, err := t.live()
 	if err = errors.Join(p.err, err); err != nil {
@@ -146,8 +167,9 @@ func (v *view) withHistory(ctx context.Context, p rawPrefix, since protocol.Poin
 		}
 		defer func() { err = errors.Join(err, snap.Close()) }()
 	}
-	owns := func(key string) bool { return t.owns(key) && t.ValidKey(key) }
-	h, err := journal.Read(ctx, t.journal.files, snap, snap.Cursor(), journal.Query{Prefix: p.text, Pattern: t.Schema.Key(), Owns: owns, Since: since})
+	q.Prefix, q.Pattern = p.text, t.Schema.Key()
+	q.Owns = func(key string) bool { return t.owns(key) && t.ValidKey(key) }
+	h, err := journal.Read(ctx, t.journal.files, snap, snap.Cursor(), q)
 	if err != nil {
 		return err
 	}
@@ -171,7 +193,7 @@ func (e inMemoryError) Hint() string {
 
 func (v *view) log(ctx context.Context, p rawPrefix, since time.Time, yield func(c *journal.Change, k anyKey, before, after any) bool) error {
 	var changes []*journal.Change
-	err := v.withHistory(ctx, p, journal.PointAt(since), func(h *journal.History) error {
+	err := v.withHistory(ctx, p, journal.Query{Since: journal.PointAt(since)}, func(h *journal.History) error {
 		changes = h.Changes
 		if since.IsZero() {
 			return nil
@@ -202,7 +224,9 @@ func (v *view) log(ctx context.Context, p rawPrefix, since time.Time, yield func
 	return nil
 }
 
-func (v *view) revert(ctx context.Context, p rawPrefix, o RevertOptions, add func(list int, k anyKey)) (first, last Seq, err error) {
+func (v *view) revert(
+	ctx context.Context, p rawPrefix, o RevertOptions, add func(list int, k anyKey),
+) (first, last Seq, left []Seq, err error) {
 	log := markOf(v.rowLogs().oldest)
 	checkLog := func() error { return v.t.feed.fold.Load().checkLog(log) }
 	plan, err := v.planRevert(ctx, p, o)
@@ -210,13 +234,13 @@ func (v *view) revert(ctx context.Context, p rawPrefix, o RevertOptions, add fun
 		err = checkLog() // the journal can't detect a rewound bucket that has grown again
 	}
 	if err != nil {
-		return 0, 0, fmt.Errorf("revert table %s: %w", v.t.Name, err)
+		return 0, 0, nil, fmt.Errorf("revert table %s: %w", v.t.Name, err)
 	}
 	refused := v.t.leaveOutUnusable(plan)
 	r, fence := v.t.journal, newFencing(o.FencingToken)
 	pass, parts, err := v.admitRevert(ctx, plan, o)
 	if err != nil {
-		return 0, 0, fmt.Errorf("revert table %s: %w", v.t.Name, err)
+		return 0, 0, nil, fmt.Errorf("revert table %s: %w", v.t.Name, err)
 	}
 	if !o.DryRun {
 		err = plan.Write(ctx, r.bucket, checkedFirst(fence.on(r.bucket), checkLog), parts, func(int) {})
@@ -227,6 +251,8 @@ func (v *view) revert(ctx context.Context, p rawPrefix, o RevertOptions, add fun
 	for _, s := range plan.Steps {
 		_ = v.t.parseKey(s.Key, k) // the history has only valid keys
 		switch {
+		case s.Held:
+			add(listHeld, k)
 		case s.Verdict == protocol.RevertLater:
 			add(listLater, k)
 		case s.Verdict != protocol.RevertWrite:
@@ -241,6 +267,9 @@ func (v *view) revert(ctx context.Context, p rawPrefix, o RevertOptions, add fun
 			add(listUnsure, k)
 		}
 	}
+	for _, b := range plan.Left() {
+		left = append(left, Seq(b.Revision))
+	}
 	if err == nil && to != 0 {
 		err = r.fold.awaitSettled(ctx, to)
 	}
@@ -250,7 +279,7 @@ func (v *view) revert(ctx context.Context, p rawPrefix, o RevertOptions, add fun
 	if err != nil {
 		err = fmt.Errorf("revert table %s: %w", v.t.Name, err)
 	}
-	return Seq(from), Seq(to), err
+	return Seq(from), Seq(to), left, err
 }
 
 // admitRevert passes a revert through the gate as a whole, so that it can swap unique values back.
@@ -288,12 +317,19 @@ func (t *table) leaveOutUnusable(plan *journal.Plan) (first error) {
 			plan.Steps[i].Verdict, first = protocol.RevertRejected, cmp.Or(first, err)
 		}
 	}
+	if first != nil {
+		plan.KeepBatchesWhole()
+	}
 	return first
 }
 
 func (v *view) planRevert(ctx context.Context, p rawPrefix, o RevertOptions) (plan *journal.Plan, err error) {
-	if o.To.IsZero() == (o.ToRevision == 0) {
-		return nil, errors.New("give one of the options To and ToRevision")
+	selectsRange := !o.To.IsZero() || o.ToRevision != 0 || o.Until != 0 || o.Purged || o.By != ""
+	if o.Batch != 0 && selectsRange {
+		return nil, errors.New("the option Batch can't be combined with To, ToRevision, Until, Purged or By")
+	}
+	if o.Batch == 0 && o.To.IsZero() == (o.ToRevision == 0) {
+		return nil, errors.New("give one of the options To and ToRevision, or Batch")
 	}
 	if o.Until != 0 && o.Until < o.ToRevision {
 		return nil, fmt.Errorf("option Until, %d, is before ToRevision, %d", o.Until, o.ToRevision)
@@ -301,10 +337,13 @@ func (v *view) planRevert(ctx context.Context, p rawPrefix, o RevertOptions) (pl
 	if o.By != "" && o.Purged {
 		return nil, errors.New("give only one of the options By and Purged: a purge of the stream has no author")
 	}
-	selection := journal.Selection{Until: protocol.Point{Revision: o.Until.Seq()}, Purged: o.Purged, By: o.By}
+	selection := journal.Selection{
+		Until: protocol.Point{Revision: o.Until.Seq()}, Purged: o.Purged, By: o.By,
+		Batch: o.Batch.Seq(), Partial: o.Partial,
+	}
 	to := journal.PointAt(o.To)
 	to.Revision = o.ToRevision.Seq()
-	err = v.withHistory(ctx, p, to, func(h *journal.History) (err error) {
+	err = v.withHistory(ctx, p, journal.Query{Since: to, ForRevert: true}, func(h *journal.History) (err error) {
 		plan, err = h.Plan(ctx, v.t.journal.bucket, selection)
 		return err
 	})

@@ -19,6 +19,7 @@ import (
 	"github.com/typedfold/fold/internal/fold/journal"
 	"github.com/typedfold/fold/internal/row/index"
 	"github.com/typedfold/fold/internal/row/rowcodec"
+	"github.com/typedfold/fold/internal/sys/shell"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
@@ -26,17 +27,6 @@ import (
 
 // revertExamples is how many rows the plan shows. --dry-run shows all.
 const revertExamples = 10
-
-type revertFlags struct {
-	changeFlags
-	gateFlags
-	prefix    keyPrefix
-	to, until pointFlag
-	values    rowsFlags
-	token     string
-	purged    bool
-	by        string
-}
 
 // revertResult lists the keys of a revert by what happened to them.
 type revertResult struct {
@@ -55,6 +45,7 @@ type revertResult struct {
 	Expired  []string `json:"expired,omitempty"`
 	Rejected []string `json:"rejected,omitempty"`
 	Unsure   []string `json:"unsure,omitempty"`
+	Held     []string `json:"held,omitempty"`
 	Same     int      `json:"same"`
 	First    uint64   `json:"first,omitempty,string"`
 	Last     uint64   `json:"last,omitempty,string"`
@@ -62,10 +53,14 @@ type revertResult struct {
 	Revived []string `json:"revived,omitempty"`
 	// Authors counts the restored and deleted rows by the authors whose changes are undone. "" stands for no label.
 	Authors map[string]int `json:"authors,omitempty"`
+	// Batches are those that are left, since they can't be undone whole. Held has the keys that only they hold back.
+	Batches []journal.LeftBatch `json:"batches,omitempty"`
 	// Incomplete gives the reason why some selected rows are not restored.
 	Incomplete string `json:"incomplete,omitempty"`
 
 	undoCommand string
+	// laterCommand reverts the rows in Later, and partialCommand those in Held.
+	laterCommand, partialCommand string
 }
 
 func (p *program) revertVerb() *cobra.Command {
@@ -79,6 +74,10 @@ journal does not cover the point.
 The command shows the difference and asks. If someone else writes a row meanwhile, the row keeps that value, and the
 command names it. The exit code is 1 unless every selected row is restored.
 
+A batch is undone atomically, or not at all. If one of its rows is not selected or can't be restored, the command leaves
+the whole batch, names it and exits with 1, unless you give --partial. --batch undoes the one batch that has a revision.
+The writes of fold apply don't count as a batch.
+
 --by undoes only one writer's changes, and leaves a row alone that someone else has written since. --author does not
 select: it labels the writes of the revert.
 
@@ -87,17 +86,8 @@ the row gets that writer's value.
 
 A dry run exits as a real run would. The command writes only to the store's own bucket.`+selectionHelp,
 		1, &f.json, func(ctx context.Context, args []string) error {
-			if !f.to.set {
-				return cli.Usage("give --to "+pointForms+"; `fold log DIR` shows the changes", "the point to revert to is missing")
-			}
-			if f.until.set && f.until.Point == (protocol.Point{}) {
-				return cli.Usage("leave it out to revert all changes", "--until is 0")
-			}
-			if f.until.set && (f.until.UnixNano == 0) == (f.to.UnixNano == 0) && f.until.Before(protocol.Moment(f.to.Point)) {
-				return cli.Usage("swap them: --to is the earlier point", "--until %s is before --to %s", &f.until, &f.to)
-			}
-			if f.by != "" && f.purged {
-				return cli.Usage("leave out --by", "a purge of the stream has no author")
+			if err := f.validate(); err != nil {
+				return err
 			}
 			return p.work(ctx, &f.commonFlags, func(ctx context.Context, prog *progress) error {
 				tables, err := p.selectKeys(ctx, &f.prefix, f.values.schema, args)
@@ -110,6 +100,9 @@ A dry run exits as a real run would. The command writes only to the store's own 
 	c.Args = cli.Args(1, math.MaxInt, "fold "+use)
 	f.to.add(c, "to", "the `point` whose rows to restore")
 	f.until.add(c, "until", "leave the rows alone that were written after this `point`")
+	f.laterUntil.add(c, "later-until",
+		"also undo the later writes of the rows that the other flags select, up to this `point`")
+	f.addBatchFlags(c)
 	c.Flags().BoolVar(&f.purged, "purged", false, "restore only the rows that a purge of the bucket removed after --to")
 	addByFlag(c, &f.by, "undo")
 	f.prefix.add(c)
@@ -118,7 +111,7 @@ A dry run exits as a real run would. The command writes only to the store's own 
 	f.addAuthor(c)
 	f.values.addValueFlags(c)
 	f.changeFlags.add(c)
-	listAsAdvanced(c, "match")
+	listAsAdvanced(c, "match", "later-until")
 	return c
 }
 
@@ -126,12 +119,15 @@ func (p *program) revert(ctx context.Context, f *revertFlags, path string, table
 	if tables.secrets, err = rowcodec.LoadSecretKeys(ctx, x.store); err != nil {
 		return err
 	}
-	h, err := readJournal(ctx, x.store, &f.prefix, f.to.Point)
+	h, err := readJournal(ctx, x.store, &f.prefix, journal.Query{Since: f.to.Point, ForRevert: true})
 	if err != nil {
 		return err
 	}
 	x.prog.step("listing the bucket")
-	plan, err := h.Plan(ctx, x.bucket, journal.Selection{Until: f.until.Point, Purged: f.purged, By: f.by})
+	plan, err := h.Plan(ctx, x.bucket, journal.Selection{
+		Until: f.until.Point, LaterUntil: f.laterUntil.Point, Purged: f.purged, By: f.by,
+		Batch: f.batch, Partial: f.partial,
+	})
 	if err != nil {
 		return err
 	}
@@ -139,8 +135,16 @@ func (p *program) revert(ctx context.Context, f *revertFlags, path string, table
 	for _, t := range h.Tables {
 		base.Tables = append(base.Tables, t.Pattern)
 	}
+	partial := f.again(base.Cursor)
+	partial.partial = true
+	base.partialCommand = p.revertCommand(path, partial)
+	if plan.MayUndoLater() && f.by == "" {
+		later := f.again(base.Cursor)
+		later.laterUntil = revisionFlag(base.Cursor)
+		base.laterCommand = p.revertCommand(path, later)
+	}
 	r := base.with(plan, false)
-	f.prefix.note(slices.Concat(r.Restored, r.Deleted)...)
+	f.prefix.note(slices.Concat(r.Restored, r.Deleted, r.Held)...)
 	if err := p.checkPrefix(&f.prefix, path, f.selection()...); err != nil {
 		return err
 	}
@@ -170,7 +174,7 @@ func (p *program) revert(ctx context.Context, f *revertFlags, path string, table
 		err = plan.Write(ctx, x.bucket, fenced, parts, func(n int) { x.prog.step(fmt.Sprintf("%d of %s written", n, plural(total, "row"))) })
 		r = base.with(plan, true)
 		if err != nil {
-			again := fmt.Sprintf("--to %s --until %s", &f.to, f.end(r.Cursor))
+			again := shell.Words(f.again(r.Cursor).selection()...)
 			if plan.RestoresPurged() { // they count as removed after the cursor
 				again = "--to " + f.to.String()
 			}
@@ -247,7 +251,12 @@ func (p *program) reportRevert(r *revertResult, text string, incomplete error) e
 	if incomplete != nil && p.JSON { // an error would replace the lists of keys
 		return errReported
 	}
-	return incomplete
+	if len(r.Batches) == 0 {
+		return incomplete
+	}
+	advice := "to undo the selected rows without the rest of their batches, run " + r.partialCommand
+	advice = strings.Replace(runtime.Hint(incomplete), journal.PartialHint, advice, 1)
+	return &cli.Error{Code: cli.ExitFailed, Err: incomplete, Advice: advice}
 }
 
 // warnOfOtherAuthors warns if --author looks like a selection, as it is in fold log, and the revert undoes more.
@@ -265,26 +274,6 @@ func (p *program) warnOfOtherAuthors(f *revertFlags, h *journal.History, r *reve
 	}
 }
 
-// selection returns --to, --until and --by in a form that means the same later.
-func (f *revertFlags) selection() []string {
-	args := []string{"--to", f.to.String()}
-	if f.until.set {
-		args = append(args, "--until", f.until.String())
-	}
-	if f.by != "" {
-		args = append(args, "--by", f.by)
-	}
-	return args
-}
-
-// end returns the --until of a second run that spares the writes since the first.
-func (f *revertFlags) end(cursor uint64) *pointFlag {
-	if f.until.set {
-		return &f.until
-	}
-	return &pointFlag{Point: protocol.Point{Revision: cursor}}
-}
-
 // with returns r with the keys of a plan: all of them, or without those that should have been written and were not.
 func (r revertResult) with(plan *journal.Plan, onlyWritten bool) *revertResult {
 	lists := map[protocol.RevertVerdict]*[]string{
@@ -293,6 +282,9 @@ func (r revertResult) with(plan *journal.Plan, onlyWritten bool) *revertResult {
 	r.Authors = map[string]int{}
 	for _, s := range plan.Steps {
 		switch list := lists[s.Verdict]; {
+		case s.Held:
+			r.Held = append(r.Held, s.Key)
+			continue
 		case list != nil:
 			*list = append(*list, s.Key)
 			continue
@@ -314,6 +306,7 @@ func (r revertResult) with(plan *journal.Plan, onlyWritten bool) *revertResult {
 		}
 	}
 	r.First, r.Last = plan.Revisions()
+	r.Batches = plan.Left()
 	return &r
 }
 
@@ -372,6 +365,8 @@ func (r *revertResult) text(verb string, f *revertFlags) string {
 	}
 	if f.by != "" {
 		when = fmt.Sprintf("before the changes by %q", f.by)
+	} else if f.batch != 0 {
+		when = fmt.Sprint("before batch ", f.batch)
 	}
 	as := "as they were"
 	if r.writes() == 1 {
@@ -405,9 +400,15 @@ func (r *revertResult) text(verb string, f *revertFlags) string {
 		}
 	}
 	left("later", r.Later, "since someone wrote it later", "since someone wrote them later")
-	if len(r.Later) > 0 && f.until.set && f.by == "" {
-		cli.Line(t, "hint", "to revert those too, as after a controller's write, leave out --until")
+	if r.laterCommand != "" {
+		cli.Line(t, "hint", "to revert those too, as after a controller's write, run "+r.laterCommand)
 	}
+	left("held", r.Held, "since its batch can't be undone whole", "since their batches can't be undone whole")
+	for _, b := range r.Batches[:min(len(r.Batches), revertExamples)] {
+		cli.Line(t, "batch", fmt.Sprintf("%d is left: %s", b.Revision, b.Reason))
+	}
+	cli.Line(t, "batch", unlessZero(max(len(r.Batches)-revertExamples, 0),
+		"more is left, which --json names", "more are left, which --json names"))
 	left("erased", r.Erased, "since a purge of the key erased its journal, or a missed write that may have been one",
 		"since a purge of the key erased their journal, or a missed write that may have been one")
 	left("expired", r.Expired, "since its earlier value has expired", "since their earlier values have expired")

@@ -42,6 +42,7 @@ func (w *world) journaling(t *testing.T, kind, dir string) (*runtime.Fold, ft.Ro
 	s, err := kinds[kind](dir)
 	testkit.Must(t, err)
 	o := withJournal
+	o.Bucket = "test" // also for a mirror
 	o.Logger = slog.New(slog.DiscardHandler)
 	b := runtime.NewBuilder(w.bucket, s, o)
 	routes, err := ft.RegisterRoute(b)

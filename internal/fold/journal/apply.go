@@ -15,9 +15,9 @@ import (
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// Write carries the plan out. A step whose key was written meanwhile becomes RevertLater. After an error, the steps that
-// have no revision may or may not be written. progress is called by one goroutine at a time.
-// parts may be nil.
+// Write carries the plan out. A step whose key was written meanwhile becomes RevertLater, and holds back the
+// rest of its batch. After an error, the steps that have no revision may or may not be written. progress is called
+// by one goroutine at a time. parts may be nil.
 func (p *Plan) Write(
 	ctx context.Context, b kv.Bucket, fenced plan.Fenced, parts *gate.Parts, progress func(written int),
 ) error {
@@ -42,25 +42,60 @@ func (p *Plan) Write(
 			return fmt.Errorf("list bucket %q: %w", log.Bucket, err)
 		}
 	}
-	written := 0
-	for changes := p.changes(log); len(changes) > 0; {
-		round, err := plan.Of(ctx, b, log, changes)
-		if err != nil {
+	p.checkKeys(log)
+	if p.surrounded != nil {
+		if b, log, err = originOf(ctx, b, log); err != nil {
 			return err
 		}
-		round.Atomic = false
-		r, err := round.Write(ctx, plan.WriteOptions{
-			Fenced: fenced, Parts: parts, SkipConflicts: true,
-			EqualConflicts: true, // or else the next round could delete another writer's row
-			Progress:       func(done, _ int) { progress(min(written+done, len(steps))) },
-		})
-		changes = noteOutcomes(steps, round.Changes)
-		if err != nil {
-			return cmp.Or(errors.Unwrap(err), err) // without the counts of this round
-		}
-		written += r.Written
 	}
-	return nil
+
+	// An evicted row is put again before it is deleted, since a delete can't expect that there is no message.
+	o := plan.WriteOptions{
+		Fenced: fenced, Parts: parts, SkipConflicts: true,
+		EqualConflicts: true, // or else the next round could delete another writer's row
+	}
+	if err := p.writeRound(ctx, b, log, steps, p.revivals(), o); err != nil {
+		return err
+	}
+	o.Progress = func(done, _ int) { progress(done) }
+	return p.writeRound(ctx, b, log, steps, p.changes(log), o)
+}
+
+// writeRound writes changes, and records their outcomes in their steps.
+func (p *Plan) writeRound(
+	ctx context.Context, b kv.Bucket, log kv.LogInfo, steps map[string]*Step, changes []plan.Change, o plan.WriteOptions,
+) error {
+	if len(changes) == 0 {
+		return nil
+	}
+	round, err := plan.Of(ctx, b, log, changes)
+	if err != nil {
+		return err
+	}
+	round.Atomic = false
+	r, err := round.Write(ctx, o)
+	var held []*Step
+	for _, c := range round.Changes {
+		switch s := steps[c.Key]; {
+		case c.Held:
+			held = append(held, s)
+		case c.State == plan.Conflict:
+			s.Verdict = protocol.RevertLater
+		case c.State != plan.Done:
+		case !s.Then.Exists && c.Kind != plan.Delete:
+			k := p.h.keys[c.Key]
+			k.lastOp, k.lastAt.Revision = kv.OpPut, c.Revision
+		default:
+			s.Written, s.done = c.Revision, true
+		}
+	}
+	if r.Conflicts > 0 {
+		p.KeepBatchesWhole()
+	}
+	for _, s := range held {
+		s.hold()
+	}
+	return cmp.Or(errors.Unwrap(err), err) // without the counts of this round
 }
 
 // listAgain brings the last messages of the changed keys up to date. While the user read the plan, a message may have aged out,
@@ -73,11 +108,11 @@ func (p *Plan) listAgain(ctx context.Context, b kv.Bucket) error {
 	return err
 }
 
-// changes returns the first write of each step whose key has not been written since the journal ends.
-func (p *Plan) changes(log kv.LogInfo) []plan.Change {
-	changes := make([]plan.Change, 0, len(p.Steps))
+// checkKeys takes the write away from each step whose key has been written since the journal ends.
+func (p *Plan) checkKeys(log kv.LogInfo) {
+	found := false
 	for _, s := range p.Steps {
-		if s.Verdict != protocol.RevertWrite {
+		if !s.isPending() {
 			continue
 		}
 		k := p.h.keys[s.Key]
@@ -86,42 +121,46 @@ func (p *Plan) changes(log kv.LogInfo) []plan.Change {
 			Evicts: eviction.Of(log.Retention).Evicts(), First: log.First,
 		}
 		if !protocol.RevertMayWrite(seen) {
-			s.Verdict = protocol.RevertLater
-			continue
+			s.Verdict, found = protocol.RevertLater, true
 		}
-		c := plan.Change{Kind: plan.Add, Key: s.Key, Old: plan.Stored{Op: k.lastOp, Revision: k.lastAt.Revision}}
-		switch {
-		case s.Then.Exists:
-			c.New = plan.Value{Bytes: s.Then.Bytes, ContentType: s.Then.ContentType}
-			c.New.Restore(s.Then.TTL, s.expires, log)
-			c.Old.TTL, c.Old.UnixNano = s.Now.TTL, s.Now.Written.UnixNano
-			if seen.LastIsPut {
-				c.Kind = plan.Update
-			}
-		case k.lastAt.Revision == 0: // the value was evicted, and a delete can't expect that there is no message
-			c.New = plan.Value{Bytes: s.Now.Bytes, ContentType: s.Now.ContentType}
-		default:
-			c.Kind = plan.Delete
+	}
+	if found {
+		p.KeepBatchesWhole()
+	}
+}
+
+// revivals returns the puts of the evicted values that are to be deleted.
+func (p *Plan) revivals() (changes []plan.Change) {
+	for _, s := range p.Steps {
+		if k := p.h.keys[s.Key]; s.isPending() && !s.Then.Exists && k.lastAt.Revision == 0 {
+			value := plan.Value{Bytes: s.Now.Bytes, ContentType: s.Now.ContentType}
+			changes = append(changes, plan.Change{Kind: plan.Add, Key: s.Key, New: value})
 		}
-		changes = append(changes, c)
 	}
 	return changes
 }
 
-// noteOutcomes records the outcomes of writes in their steps. It returns the deletes of the evicted values that were put again.
-func noteOutcomes(steps map[string]*Step, changes []plan.Change) (deletes []plan.Change) {
-	for _, c := range changes {
-		switch s := steps[c.Key]; {
-		case c.State == plan.Conflict:
-			s.Verdict = protocol.RevertLater
-		case c.State != plan.Done:
-		case !s.Then.Exists && c.Kind != plan.Delete:
-			deletes = append(deletes, plan.Change{Kind: plan.Delete, Key: c.Key, Old: plan.Stored{Op: kv.OpPut, Revision: c.Revision}})
-		default:
-			s.Written = c.Revision
+// changes returns the writes of the steps.
+func (p *Plan) changes(log kv.LogInfo) []plan.Change {
+	changes := make([]plan.Change, 0, len(p.Steps))
+	for _, s := range p.Steps {
+		if !s.isPending() {
+			continue
 		}
+		k := p.h.keys[s.Key]
+		c := plan.Change{Kind: plan.Delete, Key: s.Key, Unit: s.unit}
+		c.Old = plan.Stored{Op: k.lastOp, Revision: k.lastAt.Revision}
+		if s.Then.Exists {
+			c.Kind, c.New = plan.Add, plan.Value{Bytes: s.Then.Bytes, ContentType: s.Then.ContentType}
+			c.New.Restore(s.Then.TTL, s.expires, log)
+			c.Old.TTL, c.Old.UnixNano = s.Now.TTL, s.Now.Written.UnixNano
+			if k.lastOp == kv.OpPut {
+				c.Kind = plan.Update
+			}
+		}
+		changes = append(changes, c)
 	}
-	return deletes
+	return changes
 }
 
 // Ops returns the writes for the gate. table returns gate.Op.Table and gate.Op.Indexes for a key.

@@ -105,3 +105,16 @@ func TestFormatOfTheFolderAndTheCount(t *testing.T) {
 	names := testkit.Value(fs.Glob(os.DirFS(dir), "*/*"))
 	testkit.Released(t, "the journal's folder", strings.Join(names, " "), "journal/000000000001.undo1")
 }
+
+func TestFormatOfABatch(t *testing.T) {
+	const released = "\x01" + "\x80\x84\x80\xa8\x80\x60" + // a put; as flags, message 2 of 5 in a batch of 3 rows
+		"\x08\x0a\x00\x03a.1"
+	e := Entry{Key: "a.1", Op: kv.OpPut, At: protocol.Moment{Revision: 8, UnixNano: 10}}
+	e.Batch = Batch{First: 7, Len: 5, Bound: 3}
+	testkit.Released(t, "an entry of a batch", appendEntry(nil, &e), released)
+
+	r := record{body: []byte(released)}
+	if got := slices.Collect(r.entries()); !reflect.DeepEqual(got, []Entry{e}) {
+		t.Errorf("read the entries %+v, want %+v", got, e)
+	}
+}

@@ -35,7 +35,7 @@ func (p *Plan) Err() error {
 		switch {
 		case s.undated:
 			undated++
-		case s.Verdict == protocol.RevertWrite || s.spared:
+		case s.Verdict == protocol.RevertWrite || s.spared || s.Held:
 		case s.Verdict == protocol.RevertLater:
 			later++
 		default:
@@ -43,6 +43,7 @@ func (p *Plan) Err() error {
 		}
 	}
 	e := &incomplete{}
+	p.addLeftBatches(e)
 	if later > 0 {
 		e.add("to undo the later writes too, stop their writer and repeat the revert on a node that is up to date",
 			"%s written after the node's revision %d", rowsWere(later), p.h.Head.Revision)
@@ -62,6 +63,29 @@ func (p *Plan) Err() error {
 		return nil
 	}
 	return e
+}
+
+// PartialHint is the part of a hint that a command replaces with its own arguments.
+const PartialHint = "to undo a part of a batch, set RevertOptions.Partial"
+
+// namedBatches is how many batches an error names.
+const namedBatches = 3
+
+func (p *Plan) addLeftBatches(e *incomplete) {
+	left := p.Left()
+	if len(left) == 0 {
+		return
+	}
+	hint := "`fold log DIR` shows the rows of each batch"
+	if b := left[0]; b.isCut {
+		hint = fmt.Sprintf("`fold revert DIR --batch %d` selects all of that batch", b.Revision)
+	}
+	for _, b := range left[:min(len(left), namedBatches)] {
+		e.add(hint+"; "+PartialHint, "batch %d is left as it is: %s", b.Revision, b.Reason)
+	}
+	if len(left) > namedBatches {
+		e.reasons = append(e.reasons, fmt.Sprintf("%d batches are left in all", len(left)))
+	}
 }
 
 const othersFromBackup = "for the other rows, run `fold restore-bucket BACKUP --keep-later` " +

@@ -34,7 +34,31 @@ type Entry struct {
 	OldErased bool
 	// Author names the writer. It is empty if the write had no label.
 	Author string
+	// Batch is zero for a single write, and for one that a revert may undo without its batch.
+	Batch Batch
 }
+
+// Batch is an atomic batch.
+type Batch struct {
+	// First is the revision of its first message, and Len the number of its messages, or 0 if unknown.
+	First uint64
+	Len   uint16
+	// Bound is the number of its rows that belong together, or 0 if unknown.
+	Bound uint16
+}
+
+// BatchOf returns Entry.Batch for an update.
+func BatchOf(u *kv.Update) Batch {
+	place, revision := uint64(u.BatchSeq), u.Version.Seq()
+	if place == 0 || place > revision || u.Loose || u.BatchLen == 1 || u.BatchBound == 1 {
+		return Batch{}
+	}
+	return Batch{First: revision - place + 1, Len: u.BatchLen, Bound: u.BatchBound}
+}
+
+// Revision returns the revision that names the batch: the last, as its commit has returned, or the first if its length
+// is unknown. It is 0 for the zero Batch.
+func (b Batch) Revision() uint64 { return b.First + uint64(max(b.Len, 1)) - 1 }
 
 // erases reports whether the key's earlier entries must go.
 func (e *Entry) erases() bool { return Erases(e.Op) || e.OldErased }
@@ -123,6 +147,29 @@ const (
 	flagRepairedWithOld
 )
 
+// An entry's batch is stored in three fields of 16 bits above the flags, which earlier versions ignore.
+const (
+	shiftPlace = 8 + 16*iota
+	shiftLen
+	shiftBound
+)
+
+func batchFields(e *Entry) uint64 {
+	if e.Batch.First == 0 {
+		return 0
+	}
+	place := e.At.Revision - e.Batch.First + 1
+	return place<<shiftPlace | uint64(e.Batch.Len)<<shiftLen | uint64(e.Batch.Bound)<<shiftBound
+}
+
+func batchIn(flags, revision uint64) Batch {
+	place := uint64(uint16(flags >> shiftPlace))
+	if place == 0 {
+		return Batch{}
+	}
+	return Batch{First: revision - place + 1, Len: uint16(flags >> shiftLen), Bound: uint16(flags >> shiftBound)}
+}
+
 func flag(set bool, f uint64) uint64 {
 	if set {
 		return f
@@ -153,7 +200,7 @@ func (b *body) add(e *Entry) {
 func appendEntry(b []byte, e *Entry) []byte {
 	flags := flag(e.Repaired, flagRepaired) | flag(e.Rejected, flagRejected) | flag(e.Old.Exists, flagOld) |
 		flag(e.OldRejected, flagOldRejected) | flag(e.Drops, flagDrops) | flag(e.Repaired && !e.OldErased, flagRepairedWithOld)
-	b = appendNumbers(b, uint64(e.Op), flags, e.At.Revision, uint64(e.At.UnixNano))
+	b = appendNumbers(b, uint64(e.Op), flags|batchFields(e), e.At.Revision, uint64(e.At.UnixNano))
 	b = appendText(appendSkip(b, e.Skip, false), e.Key)
 	if e.Old.Exists {
 		b = appendNumbers(b, e.Old.Written.Revision, uint64(e.Old.Written.UnixNano), uint64(e.Old.TTL))
@@ -172,6 +219,7 @@ func (r *record) entries() iter.Seq[Entry] {
 			e.OldRejected, e.Drops = flags&flagOldRejected != 0, flags&flagDrops != 0
 			e.OldErased = e.Repaired && flags&(flagRepairedWithOld|flagOld) == 0 // an earlier version clears the former when it rewrites a file
 			e.At = d.moment()
+			e.Batch = batchIn(flags, e.At.Revision)
 			e.Skip, _ = d.skip()
 			e.Key = string(d.text())
 			if flags&flagOld != 0 {

@@ -25,11 +25,26 @@ type Step struct {
 	Authors []string
 	// Written is the revision of the write, or 0.
 	Written uint64
+	// Held is true if the key is left alone only because a batch would be torn. The Verdict is then RevertUntouched.
+	Held bool
 
-	expires time.Time // when Then would have expired, if nodes would have removed it then
-	spared  bool      // the Selection leaves the key out
-	undated bool      // the row was purged, and it is unknown whether that was before Until
+	// from and upTo are the revisions of the first and the last selected change.
+	from, upTo uint64
+	unit       int       // see plan.Change.Unit
+	done       bool      // the write is stored, or its row has expired meanwhile
+	expires    time.Time // when Then would have expired, if nodes would have removed it then
+	spared     bool      // the Selection leaves the key out
+	undated    bool      // the row was purged, and it is unknown whether that was before Until
 }
+
+func (s *Step) isPending() bool { return s.Verdict == protocol.RevertWrite && !s.done }
+
+func (s *Step) isLost() bool {
+	return s.Verdict == protocol.RevertErased || s.Verdict == protocol.RevertExpired ||
+		s.Verdict == protocol.RevertRejected
+}
+
+func (s *Step) hold() { s.Verdict, s.Held = protocol.RevertUntouched, true }
 
 // OutlivesTTL reports whether the step writes a TTL to a table that keeps expired rows.
 func (s *Step) OutlivesTTL() bool {

@@ -127,8 +127,8 @@ func TestRevertAndItsRevert(t *testing.T) {
 
 		dry := n.revert(runtime.RevertOptions{To: before, DryRun: true}, "a=3 c=1 d=1 e=2")
 		r := n.revert(runtime.RevertOptions{To: before}, "a=1 b=1 c=1 d=1")
-		rig.WantText(t, "dry run", dry, "{[route.t.a route.t.b] [route.t.e] [] [] [] 0 0}")
-		rig.WantText(t, "result", r, "{[route.t.a route.t.b] [route.t.e] [] [] [] 12 14}")
+		rig.WantText(t, "dry run", dry, "{[route.t.a route.t.b] [route.t.e] [] [] [] 0 0 [] []}")
+		rig.WantText(t, "result", r, "{[route.t.a route.t.b] [route.t.e] [] [] [] 12 14 [] []}")
 		n.set("b=9")
 		r = n.revert(runtime.RevertOptions{ToRevision: r.First - 1, Until: r.Last}, "a=3 b=9 c=1 d=1 e=2")
 		rig.WantText(t, "spared", r.Later, "[route.t.b]")

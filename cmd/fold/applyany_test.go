@@ -115,6 +115,6 @@ func TestOnlyAnUndoRemovesUnknownFieldsInsideAnAny(t *testing.T) {
 	w.expect("apply -f DIR/rows --yes", cli.ExitOK)
 	w.holds(map[string]string{"plugin.a": pluginValue(newer + headerEntry("z"))})
 
-	w.expect("apply -f DIR/undo.yaml --yes", cli.ExitOK)
+	w.expect("apply -f DIR/undo.yaml --yes --overwrite", cli.ExitOK)
 	w.holds(before)
 }

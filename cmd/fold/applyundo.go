@@ -211,7 +211,16 @@ func (a *applying) saveUndo(u *undoFile, states ...plan.State) error {
 func (a *applying) undoRows(u *undoFile, states []plan.State) iter.Seq[rowtext.Row] {
 	return func(yield func(rowtext.Row) bool) {
 		saved := u.savedKeys()
+		again := map[string]*plan.Change{}
+		for i := range a.plan.Changes {
+			if c := &a.plan.Changes[i]; saved[c.Key] && slices.Contains(states, c.State) {
+				again[c.Key] = c
+			}
+		}
 		for _, row := range u.earlier {
+			if c := again[row.Key]; c != nil && row.Applied != "" { // the value of either run may be the stored one
+				row.Applied = appliedBy(a.in.tables[c.Table.Schema], c).and(strings.Fields(row.Applied)).String()
+			}
 			if !yield(row) {
 				return
 			}
@@ -254,6 +263,7 @@ func (a *applying) noteExpired(ctx context.Context) {
 // undoRow returns the row that takes a change back.
 func undoRow(t *tables.Table, c *plan.Change) rowtext.Row {
 	r := rowtext.Row{Table: t.Schema, Name: t.Name, Key: c.Key, Vars: map[string]string{}, Delete: !c.Old.Exists()}
+	r.Applied = appliedBy(t, c).String()
 	texts, _ := t.Vars(c.Key) // without them, the key is printed
 	for i, text := range texts {
 		r.Vars[t.Schema.Vars[i].Name] = text

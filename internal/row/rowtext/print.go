@@ -255,6 +255,7 @@ func rowMembers(r Row, types Resolver) (members []node, err error) {
 	if !r.Expires.IsZero() {
 		add(memberExpires, r.Expires.UTC().Format(time.RFC3339Nano))
 	}
+	add(memberApplied, r.Applied)
 	add(memberError, r.Error)
 	if r.Revision != 0 {
 		add(memberRevision, strconv.FormatUint(r.Revision, 10))

@@ -14,7 +14,6 @@ import (
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/typedfold/fold/internal/kv/bulk"
 	"github.com/typedfold/fold/internal/row/schema"
 	"github.com/typedfold/fold/internal/row/secret"
 )
@@ -423,6 +422,10 @@ func (r *Reader) special(n *node, row *Row) bool {
 		if row.Expires, err = time.Parse(time.RFC3339, n.text); err != nil {
 			err = errors.New("expected a time as fold get prints it; to set a lifetime, use $ttl")
 		}
+	case memberApplied:
+		if row.Applied = n.text; !row.InUndoFile {
+			err = errors.New("allowed only in an undo file; remove it")
+		}
 	case memberKey:
 		row.Key = n.text
 	case memberContentType:
@@ -443,17 +446,6 @@ func (r *Reader) special(n *node, row *Row) bool {
 		r.failAt(n.line, n.name, "%v", err)
 	}
 	return true
-}
-
-func parseTTL(text string) (time.Duration, error) {
-	if text == ttlNever {
-		return bulk.TTLNever, nil
-	}
-	ttl, err := time.ParseDuration(text)
-	if err != nil || ttl < 0 || ttl%time.Second != 0 {
-		return ttl, errors.New("expected whole seconds, such as 90s or 2h, or 0 for no TTL")
-	}
-	return ttl, nil
 }
 
 // report records the errors of a row. With known mistakes, it leaves out the errors that may follow from those.

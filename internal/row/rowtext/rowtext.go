@@ -40,6 +40,7 @@ const (
 	memberRevision    = "$revision"
 	memberTTL         = "$ttl"
 	memberExpires     = "$expires"
+	memberApplied     = "$applied"
 	memberUndo        = "$undo" // of a file, not of a row
 )
 
@@ -77,6 +78,8 @@ type Row struct {
 	Line int
 	// InUndoFile is true if the row comes after its file's $undo.
 	InUndoFile bool
+	// Applied identifies the value that the apply has left, which a row of an undo file is to replace. It may be "".
+	Applied string
 	// Hide prints the placeholder in place of each secret, and of Raw.
 	Hide bool
 	// Keeps is true if the row was read with placeholders, and must not be written as it is. Message lacks those fields, which

@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/typedfold/fold/internal/kv/bulk"
 	"github.com/typedfold/fold/internal/sys/spell"
 )
 
@@ -136,4 +137,15 @@ func jsonSpelling(text string) string {
 		return strings.Replace(text, ".", "0.", 1)
 	}
 	return text
+}
+
+func parseTTL(text string) (time.Duration, error) {
+	if text == ttlNever {
+		return bulk.TTLNever, nil
+	}
+	ttl, err := time.ParseDuration(text)
+	if err != nil || ttl < 0 || ttl%time.Second != 0 {
+		return ttl, errors.New("expected whole seconds, such as 90s or 2h, or 0 for no TTL")
+	}
+	return ttl, nil
 }

@@ -156,11 +156,11 @@ func TestRowsOfSessionsBindNothing(t *testing.T) {
 
 func TestRevertOfAnEvictedBatch(t *testing.T) {
 	n := newUndoNode(t, rig.Backends[0], kvtest.Limits{Evicts: true}).start()
-	n.set("a=5")
+	n.set("stays=1", "a=5")
 	bad := n.batch("a=2 b=3")
 	n.log.AgeOut("route.t.a", false)
 	n.log.AgeOut("route.t.b", false)
-	if r := n.revert(runtime.RevertOptions{Batch: bad}, "a=5"); r.Last != r.First+1 {
+	if r := n.revert(runtime.RevertOptions{Batch: bad}, "a=5 stays=1"); r.Last != r.First+1 {
 		t.Errorf("the revert wrote the revisions %d to %d, want one batch of two", r.First, r.Last)
 	}
 }

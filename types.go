@@ -176,17 +176,20 @@ type (
 	//	Revision Seq
 	//	Time     time.Time
 	//	Author   string    // the label that the writer gave, or ""
+	//	Batch    Seq       // the revision of the change's batch, or 0
 	Change[K Key, V proto.Message] = runtime.Change[K, V]
 
 	// Reverted is the result of a table's Revert.
 	//
-	//	Restored []K // the rows that got their earlier value
-	//	Deleted  []K // the rows that did not exist at that time
-	//	Later    []K // the rows that were left alone because of a later write
-	//	Lost     []K // the rows that were left alone because their earlier value is gone or rejected
-	//	Unsure   []K // the rows of Restored and Deleted for which the node may have skipped a write
-	//	First    Seq // the revision of the first write, or 0
-	//	Last     Seq // the revision of the last write, or 0
+	//	Restored []K   // the rows that got their earlier value
+	//	Deleted  []K   // the rows that did not exist at that time
+	//	Later    []K   // the rows that were left alone because of a later write
+	//	Lost     []K   // the rows that were left alone because their earlier value is gone or rejected
+	//	Unsure   []K   // the rows of Restored and Deleted for which the node may have skipped a write
+	//	First    Seq   // the revision of the first write, or 0
+	//	Last     Seq   // the revision of the last write, or 0
+	//	Batches  []Seq // the batches that were left, since they could not be undone whole
+	//	Held     []K   // the rows that were left alone only because of those
 	Reverted[K Key] = runtime.Reverted[K]
 
 	// Op is what a change did to its row: [OpPut], [OpDelete], [OpPurge] or [OpAgedOut].

@@ -124,7 +124,8 @@ func TestGuideChangesAKeyPattern(t *testing.T) {
 	w.shell("mv now.jsonl copied.jsonl\n"+commands[recipeDelete], cli.ExitOK, "3 to delete")
 	w.shell(strings.TrimSpace(commands[recipePurge])+" --force", cli.ExitOK, "purged") // the table has an owner
 	w.shell(commands[recipeCopy], cli.ExitFailed, "refusing to prune")
-	w.shell("fold apply -f undo.yaml --force --yes", cli.ExitOK, "3 to add")
+	w.shell("fold apply -f undo.yaml --force --yes", cli.ExitFailed, "2 to add", "skipped") // the purged row
+	w.shell("fold apply -f undo.yaml --force --yes --overwrite", cli.ExitOK, "1 to add")
 	w.holds(before)
 
 	w.shell(commands[recipeRollBack], cli.ExitOK, "1 to add, 0 to change, 1 to delete")

@@ -47,7 +47,8 @@ func prunePath(m protoreflect.Message, path []protoreflect.FieldDescriptor) {
 	fd := path[0]
 	if len(path) > 1 && m.Has(fd) {
 		inner := m.Mutable(fd).Message()
-		if prunePath(inner, path[1:]); proto.Size(inner.Interface()) > 0 {
+		prunePath(inner, path[1:])
+		if proto.Size(inner.Interface()) > 0 {
 			return
 		}
 	}
@@ -61,7 +62,8 @@ func pruneParents(object map[string]any, path []protoreflect.FieldDescriptor) {
 	}
 	for _, name := range []string{path[0].TextName(), path[0].JSONName()} {
 		if inner, ok := object[name].(map[string]any); ok {
-			if pruneParents(inner, path[1:]); len(inner) == 0 {
+			pruneParents(inner, path[1:])
+			if len(inner) == 0 {
 				delete(object, name)
 			}
 		}

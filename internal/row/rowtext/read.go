@@ -423,7 +423,8 @@ func (r *Reader) special(n *node, row *Row) bool {
 			err = errors.New("expected a time as fold get prints it; to set a lifetime, use $ttl")
 		}
 	case memberApplied:
-		if row.Applied = n.text; !row.InUndoFile {
+		row.Applied = n.text
+		if !row.InUndoFile {
 			err = errors.New("allowed only in an undo file; remove it")
 		}
 	case memberKey:

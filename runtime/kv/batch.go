@@ -36,6 +36,8 @@ type BatchOp struct {
 	Put PutOptions
 	// Purge makes a delete remove the key's history too.
 	Purge bool
+	// Loose lets a revert undo the operation without the rest of its batch, and the rest without it.
+	Loose bool
 }
 
 // Batch is a set of writes that are applied atomically. A key may appear only once.
@@ -51,6 +53,16 @@ type Batch struct {
 	// Checks are conditions on keys, as they are before the operations. One that does not hold fails the batch with a
 	// *CheckError. They require a Checker, and each counts towards the size of the batch.
 	Checks []Check
+}
+
+// Bound returns the number of rows that a revert must undo together.
+func (b Batch) Bound() (rows int) {
+	for i := range b.Ops {
+		if op := &b.Ops[i]; !op.Loose && !Reserved(op.Key) {
+			rows++
+		}
+	}
+	return rows
 }
 
 // Check is a condition of a batch on a key that it need not write.

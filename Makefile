@@ -358,7 +358,7 @@ write-bench: bench-programs ## Measure each kind of write from 1, 4 and 32 calle
 	.tmp/bench/writes $(FLAGS)
 
 .PHONY: etcd-bench
-etcd-bench: bench-programs $(ETCD) ## Measure elections, sessions, writes and batches beside etcd; FLAGS='-only writes'
+etcd-bench: bench-programs $(ETCD) ## Measure elections, locks, sessions, writes and batches beside etcd; FLAGS='-only writes'
 	$(WITH_ETCD) $(GO) build -o .tmp/bench/etcd
 	.tmp/bench/etcd -etcd $(ETCD) $(FLAGS)
 

@@ -67,7 +67,7 @@ func (f *Fold) whileFollowing(ctx context.Context) (_ context.Context, release f
 	return ctx, func() { cancel(nil) }
 }
 
-// candidate is one call of Campaign, Lead or Elect.
+// candidate is one call of Campaign, Lead, Elect or Lock.
 type candidate struct {
 	owners.Candidate
 	f *Fold
@@ -75,13 +75,20 @@ type candidate struct {
 
 // newCandidate returns a candidate of the named election, or for "" of the fenced one. The caller must close its Role.
 func (f *Fold) newCandidate(name string, ttl time.Duration) *candidate {
-	c := &candidate{f: f}
-	c.Candidate = owners.Candidate{
-		Name: name, TTL: ttl, Cursor: func() uint64 { return f.follower.Status().Cursor.Revision() }, Applied: c.applied,
-		Tasks: core.Tasks(f), Role: f.roles.Campaign(name), Log: f.sink.log,
-	}
+	c := f.unlistedCandidate(name, ttl)
+	c.Role = f.roles.Campaign(name)
 	if name != "" {
 		c.Log = c.Log.With("election", name)
+	}
+	return c
+}
+
+// unlistedCandidate returns a candidate that has no Role, so that neither the status nor the metrics show it.
+func (f *Fold) unlistedCandidate(name string, ttl time.Duration) *candidate {
+	c := &candidate{f: f}
+	c.Candidate = owners.Candidate{
+		Name: name, TTL: ttl, Cursor: func() uint64 { return f.follower.Status().Cursor.Revision() },
+		Applied: c.applied, Tasks: core.Tasks(f), Log: f.sink.log,
 	}
 	return c
 }
@@ -148,7 +155,7 @@ func (c *candidate) winAndCatchUp(ctx context.Context) (*elect.Term, error) {
 			c.Role.WorkFailed(fmt.Errorf("catch up before the work: %w", err))
 		}
 		t.Resign()
-		if ctx.Err() != nil || owners.Permanent(err) {
+		if ctx.Err() != nil || owners.Permanent(err) || c.Tries() {
 			return nil, cmp.Or(context.Cause(ctx), err)
 		}
 		c.Role.Unfit(err)
@@ -273,13 +280,8 @@ func (f *Fold) lead(ctx context.Context, name string, ttl time.Duration, work fu
 	f.warnOfScopedElection(name)
 	c := f.newCandidate(name, ttl)
 	defer c.Role.Close()
-	c.Lingers = true
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	l := &leader{candidate: c, cancel: cancel, returned: make(chan struct{})}
-	l.overdue, l.giveUp = context.WithCancel(context.Background())
-	f.leaders.add(l)
-	defer f.leaders.remove(l)
+	ctx, l, returned := c.newLeader(ctx)
+	defer returned()
 	for ctx.Err() == nil {
 		t, err := c.campaign(ctx)
 		switch {
@@ -315,7 +317,7 @@ func (c *candidate) waitsForBatches(ctx context.Context, err error) bool {
 	return err != nil || info.Fenced
 }
 
-// leader is one call of Lead or Elect. A call of Reconcile has one without a candidate, for Close.
+// leader is one call of Lead, Elect or Lock. A call of Reconcile has one without a candidate, for Close.
 type leader struct {
 	*candidate
 	cancel   context.CancelCauseFunc
@@ -323,6 +325,19 @@ type leader struct {
 	// overdue ends when Close no longer waits for the work.
 	overdue context.Context
 	giveUp  context.CancelFunc
+}
+
+// newLeader registers a call, so that Close ends its context and waits for returned. Its terms last until it resigns.
+func (c *candidate) newLeader(ctx context.Context) (_ context.Context, _ *leader, returned func()) {
+	c.Lingers = true
+	ctx, cancel := context.WithCancelCause(ctx)
+	l := &leader{candidate: c, cancel: cancel, returned: make(chan struct{})}
+	l.overdue, l.giveUp = context.WithCancel(context.Background())
+	c.f.leaders.add(l)
+	return ctx, l, func() {
+		c.f.leaders.remove(l)
+		cancel(nil)
+	}
 }
 
 // leastWorkGrace is how long work may run after its term before the node asks for a restart, if the TTL is shorter.
@@ -356,8 +371,10 @@ func (l *leader) stepDownIfUnfit(t *elect.Term) {
 	}
 }
 
-// leaders has a fold's running calls of Lead, Elect and Reconcile.
+// leaders has a fold's running calls of Lead, Elect, Lock and Reconcile.
 type leaders struct {
+	locks owners.Locks
+
 	mu      sync.Mutex
 	running map[*leader]bool
 	closed  error

@@ -110,14 +110,51 @@ func (h *heartbeats) beat(ctx context.Context, name string, op kv.BatchOp) (kv.V
 			return expiring, nil
 		}
 	}
-	if isFull(err) {
-		hint := fmt.Sprintf("nodes with the role session make room, if they have the rights that "+
-			"`fold permissions --role session --bucket %[1]s` prints; "+
-			"to enlarge the bucket, run with the role owner: fold bucket check %[1]s --fix",
-			h.data+jsapi.FlagText(h.api.Prefix))
-		return v, &fullError{limitError{err, hint}}
+	return v, h.explainFull(err)
+}
+
+// explainFull returns a *fullError if err is that of a full bucket, and otherwise err.
+func (h *heartbeats) explainFull(err error) error {
+	if !isFull(err) {
+		return err
 	}
-	return v, err
+	hint := fmt.Sprintf("nodes with the role session make room, if they have the rights that "+
+		"`fold permissions --role session --bucket %[1]s` prints; "+
+		"to enlarge the bucket, run with the role owner: fold bucket check %[1]s --fix",
+		h.data+jsapi.FlagText(h.api.Prefix))
+	return &fullError{limitError{err, hint}}
+}
+
+// WriteLock is for owners.LockBucket. Unlike beat it writes once, since a lock that a crash brings back expires again.
+func (h *heartbeats) WriteLock(
+	ctx context.Context, key string, value []byte, at kv.Version, ttl time.Duration,
+) (_ kv.Version, expires bool, err error) {
+	op := kv.BatchOp{Kind: kv.BatchUpdate, Key: key, Value: value, At: at}
+	if expires = h.stream.Settings.Load().Config.AllowMsgTTL; expires {
+		op.Put.TTL = ttl
+	}
+	v, err := h.writeBeat(ctx, "update", op)
+	return v, expires, h.explainFull(err)
+}
+
+// RoomForLocks is for owners.LockBucket. Locks leave an eighth of the bucket free, since a full one refuses heartbeats.
+func (h *heartbeats) RoomForLocks(ctx context.Context) error {
+	info, err := h.stream.ReadSettings(ctx)
+	if err != nil {
+		return jsclient.AsBucketError(h.name, err)
+	}
+	used, limit := int64(info.State.Bytes), info.Config.MaxBytes
+	if limit <= 0 || used <= limit-limit/8 {
+		return nil
+	}
+	hint := "hold fewer locks at once; to enlarge the bucket, run with the role owner: " +
+		"`fold bucket check " + h.data + jsapi.FlagText(h.api.Prefix) + " --fix`"
+	if !info.Config.AllowMsgTTL {
+		hint += "; the bucket has no message TTLs, so a node needs the role session to remove the keys of its locks"
+	}
+	err = fmt.Errorf("bucket %q has no room for another lock: its %d keys use %d of %d bytes",
+		h.name, info.State.NumSubjects, used, limit)
+	return &fullError{limitError{err, hint}}
 }
 
 // Room returns an error for a bucket that may be another program's, so that nothing is removed from it.

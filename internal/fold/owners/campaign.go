@@ -26,14 +26,15 @@ type election struct {
 func resignation(token string) string { return token + " " + ended }
 
 // checkOrigin refuses a mirror.
-func checkOrigin(ctx context.Context, b Bucket) error {
+func checkOrigin(ctx context.Context, b Bucket, op string) error {
 	info, err := b.Info(ctx)
 	if err != nil {
 		return err
 	}
 	if info.Mirror {
 		return &kv.UnsupportedError{
-			Op: "campaign", Setting: "Mirror", Detail: fmt.Sprintf("bucket %q is a mirror", b.Name()), Advice: "campaign on the bucket that it mirrors",
+			Op: op, Setting: "Mirror", Detail: fmt.Sprintf("bucket %q is a mirror", b.Name()),
+			Advice: op + " on the bucket that it mirrors",
 		}
 	}
 	return nil
@@ -43,7 +44,7 @@ func checkOrigin(ctx context.Context, b Bucket) error {
 // none until the leader has died.
 func (e *election) checkElectable(ctx context.Context) error {
 	b := e.bucket
-	if err := checkOrigin(ctx, b); err != nil {
+	if err := checkOrigin(ctx, b, "campaign"); err != nil {
 		return err
 	}
 	if err := e.beats.do(ctx, func(kv.Bucket) error { return nil }); err != nil {

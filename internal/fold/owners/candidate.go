@@ -21,6 +21,8 @@ type Candidate struct {
 	// Name is that of an election without a fence, or "".
 	Name string
 	TTL  time.Duration
+	// Turn is set if Name is that of a lock.
+	Turn *Turn
 	// Lingers and Resigned are as in elect.Options.
 	Lingers  bool
 	Resigned string
@@ -36,27 +38,45 @@ type Candidate struct {
 // Permanent reports whether an error of a campaign lasts until an operator acts.
 func Permanent(err error) bool { return permanent(err) }
 
+// Tries reports whether the candidate is a call of TryLock, which neither waits for a rival nor retries.
+func (c *Candidate) Tries() bool { return c.Turn != nil && c.Turn.try }
+
 // Campaign runs elect.Campaign. It reports the failures of the campaign and of the term to Tasks.
 func (c *Candidate) Campaign(ctx context.Context) (*elect.Term, error) {
 	r := &campaign{Candidate: c, reads: c.Tasks.Failures.Reporter(failure.Heartbeats), writes: c.Tasks.Failures.Reporter(failure.Heartbeats)}
 	w := &waker{beats: heartbeats{of: c.Bucket}}
 	beats := heartbeats{of: c.Bucket, create: true}
-	if c.Name == "" {
-		r.Target = &election{bucket: c.Bucket, beats: beats}
-		w.prefix, w.claimTime = leaderKey, fenceTime
-	} else {
-		w.prefix, w.claimTime = prefixOfName(c.Name), leaseTime
-		r.Target = &namedElection{key: w.prefix + leaderKey, ttl: c.TTL, beats: beats}
-	}
 	watching, stop := context.WithCancel(ctx)
 	defer stop()
 	o := elect.Options{
-		Lease: c.Name != "", Lingers: c.Lingers, Resigned: c.Resigned, Ready: r.ready, Saw: c.Role.Saw,
+		Lease: c.Name != "", Lingers: c.Lingers, Try: c.Tries(), Resigned: c.Resigned, Ready: r.ready, Saw: c.Role.Saw,
 		Wake: func() <-chan struct{} { return w.start(watching) },
+	}
+	switch {
+	case c.Turn != nil:
+		l := &lock{Candidate: c, key: prefixOfName(c.Name) + lockKey}
+		r.Target, c.Turn.Replaced = l, false
+		w.prefix, w.claimTime, w.maxRivals, w.beats.open = l.key, leaseTime, maxLockRivals, c.Turn.locks.opened()
+		o.Ready = func(ctx context.Context, patience time.Duration) (bool, error) {
+			if fit, err := l.awaitFit(ctx, patience); !fit {
+				return false, err
+			}
+			err := r.report(r.writes, l.awaitRoom(ctx))
+			return err == nil, err
+		}
+	case c.Name == "":
+		r.Target = &election{bucket: c.Bucket, beats: beats}
+		w.prefix, w.claimTime = leaderKey, fenceTime
+	default:
+		w.prefix, w.claimTime = prefixOfName(c.Name), leaseTime
+		r.Target = &namedElection{key: w.prefix + leaderKey, ttl: c.TTL, beats: beats}
 	}
 	term, err := o.Campaign(ctx, r, c.TTL)
 	if err != nil {
 		r.close()
+		if errors.Is(err, elect.ErrLed) {
+			err = errHeldElsewhere
+		}
 		return nil, err
 	}
 	context.AfterFunc(term.Beating(), r.close)
@@ -139,7 +159,7 @@ func (r *campaign) report(to *failure.Reporter, err error) error {
 	if errors.Is(err, elect.ErrReplaced) {
 		return err
 	}
-	if r.leads || !permanent(err) {
+	if isReturned := permanent(err) || r.Tries(); r.leads || !isReturned {
 		to.Report(err)
 	}
 	if !r.leads {

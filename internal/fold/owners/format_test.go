@@ -20,6 +20,7 @@ func TestFormatOfHeartbeats(t *testing.T) {
 		{"a session's last heartbeat", ended, "ended"},
 		{"the leader's key", leaderKey, "leader"},
 		{"a named election's key", prefixOfName("a-Z_9/b.é") + leaderKey, "session.elect.a-Z_9/b=2E=C3=A9.leader"},
+		{"a lock's key", prefixOfName("a-Z_9/b.é") + lockKey, "session.elect.a-Z_9/b=2E=C3=A9.lock"},
 		{"a leader's resignation", resignation("token"), "token ended"},
 		{"a cleaner's lease", ofOrigin.key(1), "cleaner.0123456789ab.1"},
 		{"a cleaner's lease for a mirror", ofMirror.key(0), "cleaner.0123456789ab-abc.0"},

@@ -22,7 +22,7 @@ const (
 	namedLife = time.Minute
 )
 
-// CheckName returns an error if name can't be that of an election.
+// CheckName returns an error if name can't be that of an election or a lock.
 func CheckName(name string) error {
 	switch {
 	case name == "" || len(name) > maxName:
@@ -33,7 +33,7 @@ func CheckName(name string) error {
 	return nil
 }
 
-// prefixOfName returns a prefix that only the election's key has.
+// prefixOfName returns a prefix that only the keys of that name have.
 func prefixOfName(name string) string {
 	prefix := []byte(namedPrefix)
 	for _, c := range []byte(name) {
@@ -57,18 +57,24 @@ type namedElection struct {
 
 func (e *namedElection) Read(ctx context.Context) (seen elect.Seen, err error) {
 	if !e.checked {
-		if err := checkOrigin(ctx, e.beats.of); err != nil {
+		if err := checkOrigin(ctx, e.beats.of, "campaign"); err != nil {
 			return seen, err
 		}
 		e.checked = true
 	}
 	err = e.beats.do(ctx, func(b kv.Bucket) error {
 		lease, err := read(ctx, b, e.key)
-		seen.Fence, seen.Beat = lease.Version.Seq(), lease.Version.Seq()
-		seen.Token, seen.Resigned = strings.CutSuffix(string(lease.Value), resignation(""))
+		seen = seenIn(lease.Version, string(lease.Value))
 		return err
 	})
 	return seen, err
+}
+
+// seenIn returns the state of a lease whose key has this version and value.
+func seenIn(version kv.Version, value string) elect.Seen {
+	seen := elect.Seen{Fence: version.Seq(), Beat: version.Seq()}
+	seen.Token, seen.Resigned = strings.CutSuffix(value, resignation(""))
+	return seen
 }
 
 func (e *namedElection) Claim(ctx context.Context, token string, after uint64) error {
@@ -109,13 +115,17 @@ func (e *namedElection) replace(ctx context.Context, revision uint64, value stri
 		if _, ok := b.(Bounded); ok {
 			o.TTL = e.ttl + namedLife
 		}
-		var at kv.Version
-		if revision != 0 {
-			at = kv.Revision(revision)
-		}
-		_, err := b.Update(ctx, e.key, []byte(value), at, o)
+		_, err := b.Update(ctx, e.key, []byte(value), versionAt(revision), o)
 		return err
 	})
+}
+
+// versionAt returns the version of a key at a revision, which is 0 if the key is absent.
+func versionAt(revision uint64) kv.Version {
+	if revision == 0 {
+		return kv.Version{}
+	}
+	return kv.Revision(revision)
 }
 
 func (e *namedElection) Retries(err error) bool { return !permanent(err) }

@@ -1,6 +1,7 @@
 package owners
 
 import (
+	"cmp"
 	"context"
 	"strings"
 	"time"
@@ -23,6 +24,7 @@ type waker struct {
 	beats     heartbeats
 	prefix    string // of the key
 	claimTime time.Duration
+	maxRivals int // 0 means no limit
 	woken     chan struct{}
 }
 
@@ -67,6 +69,7 @@ func (w *waker) watch(ctx context.Context, b kv.Bucket) error {
 				return err
 			}
 			rivals, counted = max(info.Consumers-1, 0), time.Now()
+			rivals = min(rivals, cmp.Or(w.maxRivals, rivals))
 		}
 		d, err := watch.Next(ctx, kv.Delivery{}, deliveryUpdates, deliveryBytes)
 		if err != nil {

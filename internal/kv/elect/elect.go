@@ -7,7 +7,9 @@
 package elect
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"time"
@@ -51,12 +53,17 @@ const resignTimeout = time.Second
 // holdToken suspends the election while it is installed.
 const holdToken = "hold"
 
+// ErrLed ends a campaign with Options.Try that has found a leader.
+var ErrLed = errors.New("another process leads")
+
 // Options adapt a campaign. Each may be left out.
 type Options struct {
 	// Lease means that the target has no fence. Its Beat follows LeaseRenews, and returns ErrReplaced if that refuses.
 	Lease bool
 	// Lingers keeps the heartbeats going after the campaign's context has ended, until Resign or Abandon.
 	Lingers bool
+	// Try ends the campaign at the first error, and with ErrLed instead of waiting for a leader.
+	Try bool
 	// Resigned is the token of this candidate's last term, whose work is over. An outage may have lost that resignation.
 	Resigned string
 	// Ready reports whether the candidate may claim. It returns false only after it has waited for patience.
@@ -84,6 +91,11 @@ func (o Options) Campaign(ctx context.Context, target Target, ttl time.Duration)
 		switch {
 		case err == nil && step == protocol.TermLeads:
 			return c.begin(ctx), nil
+		case o.Try && (err != nil || step == protocol.TermWaits):
+			c.withdraw(ctx)
+			return nil, cmp.Or(err, ErrLed)
+		case o.Try:
+			continue
 		case err != nil && !target.Retries(err):
 			return nil, err
 		case ctx.Err() == nil:
@@ -204,6 +216,13 @@ func (c *candidate) withdraw(ctx context.Context) {
 // LeaseLasts returns how long a leader may act after it has sent a claim or a heartbeat that was stored. A candidate counts a whole
 // TTL from a later moment. The difference allows for a timer that fires late.
 func LeaseLasts(ttl time.Duration) time.Duration { return ttl - ttl/16 }
+
+// LeaseExpired reports whether the leader with the token has been silent for its TTL, going by the server's clock at the
+// last write and now. It is for a candidate that can't wait to count the silence itself. A zero time proves nothing.
+func LeaseExpired(token string, written, now time.Time) bool {
+	ttl, ok := Tokens.TTL(token)
+	return ok && !written.IsZero() && !now.IsZero() && now.Sub(written) >= ttl
+}
 
 // LeaseRenews reports whether the leader with the token may replace what it has read. It writes a key again that was lost.
 func LeaseRenews(token string, read Seen) bool {

@@ -86,3 +86,23 @@ func TestTakeoverNeedsReadsWithinASixthOfTheTTL(t *testing.T) {
 		})
 	}
 }
+
+func TestLeaseExpiresByTheHoldersTTL(t *testing.T) {
+	token, written := Tokens.New(10*time.Second), time.Unix(1000, 0)
+	for _, c := range []struct {
+		when, token  string
+		written, now time.Time
+		want         bool
+	}{
+		{"just before the TTL", token, written, written.Add(10*time.Second - 1), false},
+		{"at the TTL", token, written, written.Add(10 * time.Second), true},
+		{"after the clock was set back", token, written, written.Add(-time.Hour), false},
+		{"without the server's time", token, written, time.Time{}, false},
+		{"without the time of the write", token, time.Time{}, written, false},
+		{"for a value without a TTL", "hold", written, written.Add(time.Hour), false},
+	} {
+		if got := LeaseExpired(c.token, c.written, c.now); got != c.want {
+			t.Errorf("%s: LeaseExpired = %v, want %v", c.when, got, c.want)
+		}
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/typedfold/fold/internal/sys/pace"
@@ -29,6 +30,8 @@ type Term struct {
 	ctx, beating        context.Context
 	cancel, stopBeating context.CancelCauseFunc
 	done                chan struct{}
+	// renewed is when the last heartbeat that succeeded was sent. A lease's first heartbeat is its claim.
+	renewed atomic.Pointer[time.Time]
 }
 
 // begin starts the term that the candidate has won.
@@ -39,10 +42,12 @@ func (c *candidate) begin(ctx context.Context) *Term {
 	if c.Lingers {
 		t.beating, t.stopBeating = context.WithCancelCause(context.WithoutCancel(ctx))
 	}
-	left := t.lasts()
+	renewed := time.Now()
 	if t.lease {
-		left -= time.Since(c.sent[t.won.Token])
+		renewed = c.sent[t.won.Token]
 	}
+	t.renewed.Store(&renewed)
+	left := t.lasts() - time.Since(renewed)
 	if left <= 0 {
 		t.lapse()
 	}
@@ -60,6 +65,15 @@ func (t *Term) lasts() time.Duration {
 
 func (t *Term) lapse() {
 	t.end(fmt.Errorf("the term has lapsed: no heartbeat succeeded for %v", t.lasts()))
+}
+
+// CheckClock ends the term if it has lapsed. The timer that does so is late after a pause of the process, and may
+// stand still while the machine is suspended.
+func (t *Term) CheckClock() {
+	renewed := *t.renewed.Load()
+	if max(time.Since(renewed), time.Since(renewed.Round(0))) >= t.lasts() {
+		t.lapse()
+	}
 }
 
 func (t *Term) end(cause error) {
@@ -82,13 +96,18 @@ func (t *Term) run(lapse *time.Timer) {
 // keep sends heartbeats until the term ends, and reports whether another token has ended it.
 func (t *Term) keep(lapse *time.Timer) (replaced bool) {
 	defer lapse.Stop()
-	for next := time.Duration(0); Sleep(t.beating, next); {
+	var next time.Duration
+	if t.lease {
+		next = max(t.ttl/beatsPerTTL-time.Since(*t.renewed.Load()), 0)
+	}
+	for Sleep(t.beating, next) {
 		began := time.Now()
 		switch err := t.beat(); {
 		case errors.Is(err, ErrReplaced):
 			t.end(ErrReplaced)
 			return true
 		case err == nil:
+			t.renewed.Store(&began)
 			lapse.Reset(t.lasts() - time.Since(began))
 			next = t.ttl / beatsPerTTL
 		default:

@@ -68,6 +68,7 @@ var steps = []step{
 	{name: "fence", row: "`Fence`", run: fence},
 	{name: "lead", row: "`Lead`", run: lead, spread: 4},
 	{name: "elect", row: "`Elect`", run: elect},
+	{name: "lock", row: "`Lock`", run: lock},
 	{name: "first-elect", row: "`Elect`", run: firstElection, onRequest: true},
 	{name: "session", row: "Sessions", run: session},
 	{name: "apply", row: fleet, run: applyAndWait, polls: true, overlap: 2},
@@ -272,6 +273,10 @@ func lead(r *run) error {
 }
 
 func elect(r *run) error { return r.win(node(r, "candidate", ownedv1fold.Tunnels).Elect) }
+
+func lock(r *run) error {
+	return node(r, "holder", ownedv1fold.Tunnels).Lock(r.ctx, "job", ttl, func(context.Context) error { return nil })
+}
 
 // firstElection has a node create the side bucket that elections need. Its settings must pass a check.
 func firstElection(r *run) error {

@@ -1,6 +1,6 @@
 //go:build ignore
 
-// Command etcd measures elections, owned rows, fresh reads, writes and batches on fold and on etcd.
+// Command etcd measures elections, locks, owned rows, fresh reads, writes and batches on fold and on etcd.
 // Each has one server on the loopback, or three in the part replicated.
 // Their data goes to $TMPDIR, whose disk decides what a synced write costs.
 package main
@@ -19,7 +19,7 @@ import (
 
 var (
 	etcdProgram = flag.String("etcd", "etcd", "etcd's server")
-	only        = flag.String("only", "elections,owners,fresh,writes,replicated,idle", "the parts to run")
+	only        = flag.String("only", "elections,locks,owners,fresh,writes,replicated,idle", "the parts to run")
 	rounds      = rig.Count("rounds", 3, "rounds; the numbers of elections and owners grow with it")
 	crowdSize   = rig.Count("nodes", 200, "nodes of the part idle")
 	role        = flag.String("role", "", "run as a child process: candidate, owner or crowd")
@@ -40,7 +40,7 @@ func main() {
 
 func compare() {
 	parts := map[string]func(){
-		"elections": elections, "owners": owners, "fresh": fresh,
+		"elections": elections, "locks": locks, "owners": owners, "fresh": fresh,
 		"writes": writes, "replicated": replicated, "idle": idle,
 	}
 	names := strings.Split(*only, ",")

@@ -266,6 +266,9 @@ func (f *Fold) Lead(ctx context.Context, ttl time.Duration, work func(context.Co
 // When work is called, the fold has applied all that was written before the process won. The context of a leader that is cut off
 // ends before another can win. But nothing stops the writes of a leader that was paused or is slow to return, so two leaders can
 // overlap. Make their writes conditional, as Create, Update and Mutate are.
+//
+// Elect returns an *UnsupportedError if the leader's work reconciles a table under a scope that has none of this
+// node's rows. Each scope needs a name of its own.
 func (f *Fold) Elect(ctx context.Context, name string, ttl time.Duration, work func(context.Context) error) error {
 	if err := owners.CheckName(name); err != nil {
 		return fmt.Errorf("election of bucket %q: %w", f.bucket, err)
@@ -280,7 +283,7 @@ func (f *Fold) lead(ctx context.Context, name string, ttl time.Duration, work fu
 	f.warnOfScopedElection(name)
 	c := f.newCandidate(name, ttl)
 	defer c.Role.Close()
-	ctx, l, returned := c.newLeader(ctx)
+	ctx, l, returned := c.newLeader(c.compareScopes(ctx))
 	defer returned()
 	for ctx.Err() == nil {
 		t, err := c.campaign(ctx)

@@ -23,6 +23,8 @@ type Candidate struct {
 	TTL  time.Duration
 	// Turn is set if Name is that of a lock.
 	Turn *Turn
+	// Scopes is set in a named election whose candidates may have different parts of a table.
+	Scopes *Scopes
 	// Lingers and Resigned are as in elect.Options.
 	Lingers  bool
 	Resigned string
@@ -69,7 +71,11 @@ func (c *Candidate) Campaign(ctx context.Context) (*elect.Term, error) {
 		w.prefix, w.claimTime = leaderKey, fenceTime
 	default:
 		w.prefix, w.claimTime = prefixOfName(c.Name), leaseTime
-		r.Target = &namedElection{key: w.prefix + leaderKey, ttl: c.TTL, beats: beats}
+		named := &namedElection{key: w.prefix + leaderKey, ttl: c.TTL, beats: beats}
+		r.Target = named
+		if c.Scopes != nil {
+			r.Target = &scopedElection{namedElection: named, scopes: c.Scopes, noteKey: w.prefix + scopeKey}
+		}
 	}
 	term, err := o.Campaign(ctx, r, c.TTL)
 	if err != nil {

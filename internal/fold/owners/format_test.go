@@ -20,6 +20,8 @@ func TestFormatOfHeartbeats(t *testing.T) {
 		{"a session's last heartbeat", ended, "ended"},
 		{"the leader's key", leaderKey, "leader"},
 		{"a named election's key", prefixOfName("a-Z_9/b.é") + leaderKey, "session.elect.a-Z_9/b=2E=C3=A9.leader"},
+		{"the key of a leader's scope", prefixOfName("job") + scopeKey, "session.elect.job.scope"},
+		{"a leader's scope", (&Scopes{reconciled: []string{"a.", "b."}}).note("token"), "ORXWWZLOEBQS4IDCFY"},
 		{"a lock's key", prefixOfName("a-Z_9/b.é") + lockKey, "session.elect.a-Z_9/b=2E=C3=A9.lock"},
 		{"a leader's resignation", resignation("token"), "token ended"},
 		{"a cleaner's lease", ofOrigin.key(1), "cleaner.0123456789ab.1"},

@@ -111,13 +111,16 @@ func (e *namedElection) renew(ctx context.Context, token, value string) error {
 // replace writes value on condition of the key's revision, which is 0 if it is absent.
 func (e *namedElection) replace(ctx context.Context, revision uint64, value string) error {
 	return e.beats.do(ctx, func(b kv.Bucket) error {
-		var o kv.PutOptions
-		if _, ok := b.(Bounded); ok {
-			o.TTL = e.ttl + namedLife
-		}
-		_, err := b.Update(ctx, e.key, []byte(value), versionAt(revision), o)
+		_, err := b.Update(ctx, e.key, []byte(value), versionAt(revision), e.putOptions(b))
 		return err
 	})
+}
+
+func (e *namedElection) putOptions(b kv.Bucket) (o kv.PutOptions) {
+	if _, ok := b.(Bounded); ok {
+		o.TTL = e.ttl + namedLife
+	}
+	return o
 }
 
 // versionAt returns the version of a key at a revision, which is 0 if the key is absent.

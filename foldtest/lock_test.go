@@ -226,6 +226,21 @@ func TestBusyNodeLetsAnotherHaveTheLock(t *testing.T) {
 	})
 }
 
+func TestLockCoversAllScopes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fleet := foldtest.Shared()
+		start := func(tenant string) *edgeProcess {
+			return foldtest.Start(t, routesv1fold.Edge, fleet, fold.Scope(routesv1fold.RouteByTenant(tenant).String()))
+		}
+		a, b := start("acme"), start("bolt")
+		h := holdLock(t.Context(), t, a)
+		testkit.Value(a.Tables.Route.Put(h.ctx, &routesv1.Route{Tenant: "acme", Domain: "shop.example"}))
+		wantLockError(t, "under another scope", b.TryLock(t.Context(), "job", ttl, noWork), fold.ErrTaken)
+		testkit.Must(t, h.finish(nil))
+		testkit.Must(t, b.TryLock(t.Context(), "job", ttl, noWork))
+	})
+}
+
 func TestLockRefusesMistakes(t *testing.T) {
 	withTwoProcesses(t, func(t *testing.T, a, _ *edgeProcess) {
 		ctx := t.Context()

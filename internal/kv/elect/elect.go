@@ -217,8 +217,8 @@ func (c *candidate) withdraw(ctx context.Context) {
 // TTL from a later moment. The difference allows for a timer that fires late.
 func LeaseLasts(ttl time.Duration) time.Duration { return ttl - ttl/16 }
 
-// LeaseExpired reports whether the leader with the token has been silent for its TTL, going by the server's clock at the
-// last write and now. It is for a candidate that can't wait to count the silence itself. A zero time proves nothing.
+// LeaseExpired reports whether the leader with the token has been silent for its TTL, going by the server's clock at
+// the last write and now. It is for a candidate that can't wait to count the silence. A zero time proves nothing.
 func LeaseExpired(token string, written, now time.Time) bool {
 	ttl, ok := Tokens.TTL(token)
 	return ok && !written.IsZero() && !now.IsZero() && now.Sub(written) >= ttl

@@ -80,7 +80,8 @@ func (e *scopedElection) Read(ctx context.Context) (elect.Seen, error) {
 	}
 	// A dead leader's note proves nothing: the program may have been restarted with another scope.
 	isAlive := seen.Token == e.last.Token && seen.Beat != e.last.Beat && !seen.Resigned
-	if e.last = seen; !isAlive {
+	e.last = seen
+	if !isAlive {
 		return seen, nil
 	}
 	var note kv.Entry

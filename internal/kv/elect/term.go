@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync/atomic"
+	"sync"
 	"time"
 
 	"github.com/typedfold/fold/internal/sys/pace"
@@ -30,8 +30,10 @@ type Term struct {
 	ctx, beating        context.Context
 	cancel, stopBeating context.CancelCauseFunc
 	done                chan struct{}
+
+	mu sync.Mutex
 	// renewed is when the last heartbeat that succeeded was sent. A lease's first heartbeat is its claim.
-	renewed atomic.Pointer[time.Time]
+	renewed time.Time
 }
 
 // begin starts the term that the candidate has won.
@@ -42,12 +44,11 @@ func (c *candidate) begin(ctx context.Context) *Term {
 	if c.Lingers {
 		t.beating, t.stopBeating = context.WithCancelCause(context.WithoutCancel(ctx))
 	}
-	renewed := time.Now()
+	t.renewed = time.Now()
 	if t.lease {
-		renewed = c.sent[t.won.Token]
+		t.renewed = c.sent[t.won.Token]
 	}
-	t.renewed.Store(&renewed)
-	left := t.lasts() - time.Since(renewed)
+	left := t.lasts() - time.Since(t.renewed)
 	if left <= 0 {
 		t.lapse()
 	}
@@ -70,7 +71,9 @@ func (t *Term) lapse() {
 // CheckClock ends the term if it has lapsed. The timer that does so is late after a pause of the process, and may
 // stand still while the machine is suspended.
 func (t *Term) CheckClock() {
-	renewed := *t.renewed.Load()
+	t.mu.Lock()
+	renewed := t.renewed
+	t.mu.Unlock()
 	if max(time.Since(renewed), time.Since(renewed.Round(0))) >= t.lasts() {
 		t.lapse()
 	}
@@ -98,7 +101,7 @@ func (t *Term) keep(lapse *time.Timer) (replaced bool) {
 	defer lapse.Stop()
 	var next time.Duration
 	if t.lease {
-		next = max(t.ttl/beatsPerTTL-time.Since(*t.renewed.Load()), 0)
+		next = max(t.ttl/beatsPerTTL-time.Since(t.renewed), 0) // only this goroutine writes it
 	}
 	for Sleep(t.beating, next) {
 		began := time.Now()
@@ -107,7 +110,9 @@ func (t *Term) keep(lapse *time.Timer) (replaced bool) {
 			t.end(ErrReplaced)
 			return true
 		case err == nil:
-			t.renewed.Store(&began)
+			t.mu.Lock()
+			t.renewed = began
+			t.mu.Unlock()
 			lapse.Reset(t.lasts() - time.Since(began))
 			next = t.ttl / beatsPerTTL
 		default:

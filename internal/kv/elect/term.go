@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/typedfold/fold/internal/sys/pace"
@@ -29,6 +30,10 @@ type Term struct {
 	ctx, beating        context.Context
 	cancel, stopBeating context.CancelCauseFunc
 	done                chan struct{}
+
+	mu sync.Mutex
+	// renewed is when the last heartbeat that succeeded was sent. A lease's first heartbeat is its claim.
+	renewed time.Time
 }
 
 // begin starts the term that the candidate has won.
@@ -39,10 +44,11 @@ func (c *candidate) begin(ctx context.Context) *Term {
 	if c.Lingers {
 		t.beating, t.stopBeating = context.WithCancelCause(context.WithoutCancel(ctx))
 	}
-	left := t.lasts()
+	t.renewed = time.Now()
 	if t.lease {
-		left -= time.Since(c.sent[t.won.Token])
+		t.renewed = c.sent[t.won.Token]
 	}
+	left := t.lasts() - time.Since(t.renewed)
 	if left <= 0 {
 		t.lapse()
 	}
@@ -60,6 +66,17 @@ func (t *Term) lasts() time.Duration {
 
 func (t *Term) lapse() {
 	t.end(fmt.Errorf("the term has lapsed: no heartbeat succeeded for %v", t.lasts()))
+}
+
+// CheckClock ends the term if it has lapsed. The timer that does so is late after a pause of the process, and may
+// stand still while the machine is suspended.
+func (t *Term) CheckClock() {
+	t.mu.Lock()
+	renewed := t.renewed
+	t.mu.Unlock()
+	if max(time.Since(renewed), time.Since(renewed.Round(0))) >= t.lasts() {
+		t.lapse()
+	}
 }
 
 func (t *Term) end(cause error) {
@@ -82,13 +99,20 @@ func (t *Term) run(lapse *time.Timer) {
 // keep sends heartbeats until the term ends, and reports whether another token has ended it.
 func (t *Term) keep(lapse *time.Timer) (replaced bool) {
 	defer lapse.Stop()
-	for next := time.Duration(0); Sleep(t.beating, next); {
+	var next time.Duration
+	if t.lease {
+		next = max(t.ttl/beatsPerTTL-time.Since(t.renewed), 0) // only this goroutine writes it
+	}
+	for Sleep(t.beating, next) {
 		began := time.Now()
 		switch err := t.beat(); {
 		case errors.Is(err, ErrReplaced):
 			t.end(ErrReplaced)
 			return true
 		case err == nil:
+			t.mu.Lock()
+			t.renewed = began
+			t.mu.Unlock()
 			lapse.Reset(t.lasts() - time.Since(began))
 			next = t.ttl / beatsPerTTL
 		default:

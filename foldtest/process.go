@@ -46,7 +46,8 @@ func (p *Process[T]) CutOff() { p.link.setCut(true) }
 func (p *Process[T]) Reconnect() { p.link.setCut(false) }
 
 // Crash ends the node without another write to the bucket, so its terms and its sessions' rows last until their TTL has passed.
-// The contexts of its sessions and terms end, Lead and Elect return, and the DB is closed. The store keeps all that was applied.
+// The contexts of its sessions and terms end, Lead, Elect and Lock return, and the DB is closed.
+// The store keeps all that was applied.
 func (p *Process[T]) Crash() {
 	p.t.Helper()
 	p.link.kill()

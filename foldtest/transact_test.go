@@ -331,6 +331,9 @@ func TestATransactionRefusesWhatItsCommitWouldNotCover(t *testing.T) {
 				same := func(a *billingv1.Account, _ bool) (*billingv1.Account, error) { return a, nil }
 				return errorOf(w.accounts.Mutate(ctx, key, same))
 			},
+			"DeleteAll": func(ctx context.Context) error {
+				return errorOf(w.Tables.App.DeleteAll(ctx, billing.AppAll()))
+			},
 			"Plan":  func(ctx context.Context) error { return errorOf(w.accounts.Plan(ctx, nil)) },
 			"Apply": func(ctx context.Context) error { return errorOf(plan.Apply(ctx)) },
 			"Commit": func(ctx context.Context) error {

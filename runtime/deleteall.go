@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/typedfold/fold/internal/fold/gate"
 	"github.com/typedfold/fold/internal/fold/plan"
 	"github.com/typedfold/fold/internal/kv/bucket"
 	"github.com/typedfold/fold/runtime/kv"
@@ -46,6 +47,9 @@ func (w *KeyedWriter[K, V]) DeleteAll(ctx context.Context, p Prefix[K], opts ...
 func (w *writer) deleteAll(ctx context.Context, p rawPrefix, opts []DeleteOption) (_ int, err error) {
 	defer func(began time.Time) { err = w.finish(ctx, began, err) }(time.Now())
 	request, err := w.removalRequest(p, opts)
+	if err == nil {
+		err = gate.CheckOutsideTransaction(ctx, w.bucket) // the gate would have nothing to refuse under an empty prefix
+	}
 	if err != nil {
 		return 0, fmt.Errorf("delete all %s: %w", w.name(), err)
 	}

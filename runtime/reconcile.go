@@ -160,6 +160,7 @@ func (r *reconciler) run(ctx context.Context, c reconcile.Config) error {
 	work := &leader{cancel: cancel, returned: make(chan struct{}), giveUp: func() {}}
 	f.leaders.add(work)
 	defer f.leaders.remove(work)
+	f.noteReconcile(ctx, r.t)
 	go func() { cancel(r.awaitLastingBar(ctx)) }()
 
 	r.sub = &subscription{inbox: reconcile.NewInbox(), changesRow: r.t.changesRow}

@@ -154,7 +154,7 @@ func (v *view) withHistory(
 ) (err error) {
 	t := v.t
 	live, err := t.live()
-	if err = errors.Join(p.err, err); err != nil {
+	if err = errors.Join(p.err, err, v.checkOutsideTransaction(ctx)); err != nil {
 		return err
 	}
 	if t.journal == nil {

@@ -1,7 +1,7 @@
 //go:build ignore
 
-// Command etcd measures elections, locks, owned rows, fresh reads, writes and batches on fold and on etcd.
-// Each has one server on the loopback, or three in the part replicated.
+// Command etcd measures elections, locks, owned rows, fresh reads, writes, batches and transactions on fold and on
+// etcd. Each has one server on the loopback, or three where a line says so.
 // Their data goes to $TMPDIR, whose disk decides what a synced write costs.
 package main
 
@@ -17,9 +17,11 @@ import (
 	"github.com/typedfold/fold/internal/tools/bench/rig"
 )
 
+const allParts = "elections,locks,owners,fresh,writes,replicated,transfers,idle"
+
 var (
 	etcdProgram = flag.String("etcd", "etcd", "etcd's server")
-	only        = flag.String("only", "elections,locks,owners,fresh,writes,replicated,idle", "the parts to run")
+	only        = flag.String("only", allParts, "the parts to run")
 	rounds      = rig.Count("rounds", 3, "rounds; the numbers of elections and owners grow with it")
 	crowdSize   = rig.Count("nodes", 200, "nodes of the part idle")
 	role        = flag.String("role", "", "run as a child process: candidate, owner or crowd")
@@ -41,7 +43,7 @@ func main() {
 func compare() {
 	parts := map[string]func(){
 		"elections": elections, "locks": locks, "owners": owners, "fresh": fresh,
-		"writes": writes, "replicated": replicated, "idle": idle,
+		"writes": writes, "replicated": replicated, "transfers": transfers, "idle": idle,
 	}
 	names := strings.Split(*only, ",")
 	for _, name := range names {

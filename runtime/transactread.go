@@ -286,7 +286,8 @@ func (tx *transaction) readAgain(ctx context.Context, keys []string) error {
 func (tx *transaction) confirm(ctx context.Context) error {
 	current := make([]kv.Entry, len(tx.reads))
 	err := eachRead(ctx, len(tx.reads), func(ctx context.Context, i int) (err error) {
-		if r := tx.reads[i]; len(tx.reads) == 1 {
+		r := tx.reads[i]
+		if len(tx.reads) == 1 {
 			current[i], err = bucket.ConfirmEntry(ctx, r.w.bucket, r.key, r.last, r.during)
 		} else {
 			current[i], err = bucket.CurrentEntry(ctx, r.w.bucket, r.key)

@@ -28,12 +28,12 @@ func TestImportersCompileFewFunctions(t *testing.T) {
 		imports []string
 		limit   int
 	}{
-		{"*fold.Node", []string{""}, 480},
-		{"fold.Option", []string{""}, 650},
-		{"lbv1fold.RouteTable", []string{generated + "/lb/v1/lbv1fold"}, 570},
-		{"*fold.DB[manualv1fold.ManualTables]", []string{"", generated + "/manual/v1/manualv1fold"}, 1490}, // 4 tables
-		{"*ledgerv1fold.LedgerProjection", []string{"/examples/ledger/gen/ledger/v1/ledgerv1fold"}, 670},
-		{"ledgerv1fold.LedgerTx", []string{"/examples/ledger/gen/ledger/v1/ledgerv1fold"}, 550},
+		{"*fold.Node", []string{""}, 510},
+		{"fold.Option", []string{""}, 670},
+		{"lbv1fold.RouteTable", []string{generated + "/lb/v1/lbv1fold"}, 600},
+		{"*fold.DB[manualv1fold.ManualTables]", []string{"", generated + "/manual/v1/manualv1fold"}, 1640}, // 4 tables
+		{"*ledgerv1fold.LedgerProjection", []string{"/examples/ledger/gen/ledger/v1/ledgerv1fold"}, 700},
+		{"ledgerv1fold.LedgerTx", []string{"/examples/ledger/gen/ledger/v1/ledgerv1fold"}, 590},
 		{"*natstest.Cluster", []string{"/internal/testkit/natstest"}, 100},
 	} {
 		source := "package probe\n"

@@ -29,7 +29,8 @@ func byTransact(db *fold.DB[billingv1fold.BillingTables]) transfer {
 				if err != nil {
 					return err
 				}
-				if account.Balance++; i >= len(ids)-2 {
+				account.Balance++
+				if i >= len(ids)-2 {
 					db.Tables.Account.PutIn(b, account)
 				}
 			}
@@ -58,7 +59,8 @@ func bySTM(n etcdNode) transfer {
 			for i, id := range ids {
 				account := &billingv1.Account{Id: id}
 				rig.Check(proto.Unmarshal([]byte(stm.Get(n.prefix+id)), account))
-				if account.Balance++; i >= len(ids)-2 {
+				account.Balance++
+				if i >= len(ids)-2 {
 					stm.Put(n.prefix+id, encode(account))
 				}
 			}

@@ -61,8 +61,8 @@ type call struct {
 	claimKey string
 	// hasShortID is true for a conditional write to one replica. See addShortID.
 	hasShortID bool
-	// wasBusy is true if the last attempt has met another write in flight.
-	wasBusy bool
+	// wasBusy is true if the last attempt has met another write in flight. Only replicas have those.
+	wasBusy, isReplicated bool
 	// rest is the number of messages after the first.
 	rest uint64
 	// failure is the error of a write that is not stored. refusal is the server's last one that needs a proof, and
@@ -78,6 +78,7 @@ type call struct {
 func (b *Bucket) newCall(op, key string, size int64, deduplicate bool) *call {
 	c := &call{retries: retries{op: op, key: key}, began: time.Now()}
 	config := &b.stream.Settings.Load().Config
+	c.isReplicated = config.Replicas > 1
 	switch {
 	case config.Replicas <= 1 || config.Mirror != nil || !b.hasRoomForID(config, size):
 	case deduplicate && jsclient.ServerDeduplicates(config) && config.Duplicates > 0:
@@ -299,7 +300,7 @@ func (c *call) recheck(ctx context.Context, w attempter, forProof bool) bucket.R
 	if err != nil && !forProof {
 		c.failure = err
 	}
-	c.isCrowdedOut = c.wasBusy && read.Holds && !forProof
+	c.isCrowdedOut = c.isReplicated && c.wasBusy && read.Holds && !forProof
 	return read
 }
 

@@ -35,7 +35,8 @@ func TestWatchOutlastsAnElection(t *testing.T) {
 			ended <- err
 		}()
 
-		const longestElection = 10 * time.Second
+		// At exactly 10 s, the end of an election could race with a request that is repeated at that virtual instant.
+		const longestElection = 10*time.Second - time.Millisecond
 		for i := range 10 { // at other moments between two probes
 			time.Sleep(5*time.Second + time.Duration(i)*300*time.Millisecond)
 			replicas.Electing.Store(true)

@@ -117,7 +117,7 @@ func Example_reconcile() {
 	// Output: ordering shop.example
 }
 
-// Keep a directory for each domain, and remove those whose rows were deleted while the process was down.
+// Keep a directory for each domain, and remove those whose delete the first pass no longer visits.
 func ExampleAfterFirstPass() {
 	ctx, nc, dir, stop := sandbox.Start("edge")
 	defer stop()

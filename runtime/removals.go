@@ -12,7 +12,7 @@ import (
 )
 
 // This file lets a removal reach a Reconcile that begins after it. Every node lists the keys that it removes, since it
-// can't know whether it will be elected later. A new store lists those of the recent delete markers that it loads.
+// can't know whether it will be elected later. A new store lists the keys of the recent markers that it loads.
 
 // appendRemovalOps appends the ops that maintain the table's list of removed keys.
 func (k *tableSink) appendRemovalOps(ops []store.Op, t *table, batches []*follower.Batch) ([]store.Op, error) {

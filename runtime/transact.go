@@ -25,7 +25,7 @@ var (
 	errStale = errors.New("a row has changed since it was read")
 )
 
-// transactPatience is how long a transaction begins again. It is how long any write waits for NATS.
+// transactPatience limits how long Transact retries. It equals a write's wait for NATS.
 const transactPatience = 30 * time.Second
 
 // Transact calls f, and stores the writes that f has added to its batch, if no row that f has read with GetIn has
@@ -53,7 +53,7 @@ func Transact(ctx context.Context, b Bucket, f func(context.Context, *Batch) err
 	turns := bucket.NewTurnSet()
 	defer turns.Leave()
 	began := time.Now()
-	tx := &transaction{turns: turns}
+	tx := new(transaction)
 	for lost := 0; ; lost++ {
 		tx = &transaction{turns: turns, batch: NewBatch(b), isRepeated: lost > 0, early: tx.reread}
 		tx.batch.tx = tx
@@ -75,21 +75,21 @@ func Transact(ctx context.Context, b Bucket, f func(context.Context, *Batch) err
 	}
 }
 
-// transaction is one attempt of Transact. The methods that a Batch calls allow a nil receiver.
+// transaction is one attempt of Transact. hasRead, hasSeenWrite and editFor allow a nil receiver.
 type transaction struct {
 	batch *Batch
-	// turns lasts for all attempts. One that is repeated has the turns of all rows that the last one has read.
+	// turns is shared by all attempts. A retry holds the turns of all rows that the previous attempt has read.
 	turns      *bucket.TurnSet
 	isRepeated bool
 
 	// reads has the rows of GetIn, in order, and byKey the same by their NATS keys.
 	reads []*txRead
 	byKey map[string]*txRead
-	// reread has the rows that were read again after a wait for their turns. early is that of the last attempt.
+	// reread has the rows that were read again after a wait for their turns. early is the previous attempt's reread.
 	reread, early map[string]*txRead
 
 	isRunning bool
-	// failure is that of a GetIn which has not found out what its key holds.
+	// failure is the first error of a read from the bucket.
 	failure error
 	// declined is the function's error. isConfirmed is true if it is the result.
 	declined    error

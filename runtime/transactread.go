@@ -40,7 +40,7 @@ type txRead struct {
 	sawWrite, isBound bool
 }
 
-// entry returns the message that counts.
+// entry returns the evicted row if there is one, and otherwise the key's last message.
 func (r *txRead) entry() *kv.Entry {
 	if r.kept != nil {
 		return &r.kept.Entry

@@ -8,7 +8,6 @@ import (
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/row/rowtext"
-	"github.com/typedfold/fold/internal/row/schema"
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -29,7 +28,7 @@ func (w *editCommand) changes() (all []*rowtext.Edit, _ error) {
 			return nil, cli.Usage("write --set FIELD=VALUE", "--set lacks an equals sign")
 		case !isSet && hasValue:
 			return nil, cli.Usage("write --unset FIELD", "--unset takes no value")
-		case slices.ContainsFunc(w.table.Schema.Vars, func(v schema.Var) bool { return v.Name == name }):
+		case w.table.Schema.HasVar(name):
 			return nil, cli.Usage(hintMoveRow, "field %s is part of the key, which an edit can't change", name)
 		case isSet:
 			change, err = rowtext.Set(textTable(w.table), w.table.Types, pair.Name, pair.Value)

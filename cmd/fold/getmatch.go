@@ -70,7 +70,7 @@ func (g *getCommand) newMatch(args []string) (_ *rowMatch, rest []string, err er
 			return nil, nil, cli.Usage("", "field %s: %w", f.Name, err)
 		}
 		exact, rest = append(exact, value), slices.Delete(rest, i, i+1)
-		isInKey := slices.ContainsFunc(g.table.Schema.Vars, func(v schema.Var) bool { return v.Name == f.Name })
+		isInKey := g.table.Schema.HasVar(f.Name)
 		if isInKey && !f.IgnoreCase {
 			keyFields = append(keyFields, f.Name+"="+pair.Value)
 		}

@@ -254,7 +254,7 @@ func (p *program) reportRevert(r *revertResult, text string, incomplete error) e
 	if len(r.Batches) == 0 {
 		return incomplete
 	}
-	advice := "to undo the selected rows without the rest of their batches, run " + r.partialCommand
+	advice := "to undo only the selected rows, even if that is half of a transfer, run " + r.partialCommand
 	advice = strings.Replace(runtime.Hint(incomplete), journal.PartialHint, advice, 1)
 	return &cli.Error{Code: cli.ExitFailed, Err: incomplete, Advice: advice}
 }

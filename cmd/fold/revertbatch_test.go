@@ -72,7 +72,8 @@ func TestRevertOfABatchUnderAFence(t *testing.T) {
 	}
 	holdsAll(t, w.expect(t, 0, "log", w.path, "--json"), `"batch":"`+bad+`"`)
 
-	for _, flags := range []string{"--batch=0", "--batch=x", "--batch=5 --to=3", "--to=3 --later-until=5"} {
+	mistakes := []string{"--batch=0", "--batch=x", "--batch=5 --batch=6", "--batch=5 --to=3", "--to=3 --later-until=5"}
+	for _, flags := range mistakes {
 		w.expect(t, 2, append([]string{"revert", w.path, "-y"}, strings.Fields(flags)...)...)
 	}
 	holdsAll(t, w.expect(t, 1, "revert", w.path, "--batch=999", "-y"), "it has the changes after revision 3")

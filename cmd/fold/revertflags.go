@@ -26,6 +26,9 @@ type revertFlags struct {
 
 func (f *revertFlags) addBatchFlags(c *cobra.Command) {
 	c.Flags().Func("batch", "undo the batch with this `revision`, in place of --to", func(text string) (err error) {
+		if f.batch != 0 {
+			return errors.New("it is given twice; undo one batch at a time, or several with --to and --until")
+		}
 		if f.batch, err = strconv.ParseUint(text, 10, 64); err != nil || f.batch == 0 {
 			return errors.New("give the batch's revision, as fold log shows it")
 		}

@@ -35,7 +35,8 @@ func (e *OutcomeUnknownError) Hint() string {
 		return hintStorage + "; then write what is missing, or repeat the fence; " +
 			"to have batches refused whole, give every stream a size limit"
 	}
-	return "wait until NATS answers; the write can still be stored, so repeat it with the same condition"
+	return "wait until NATS answers; the write can still be stored, so repeat it with the same condition, " +
+		"and repeat Mutate or Transact only if its function skips a change that is already made"
 }
 
 // PermissionError is a publish or a subscription that the server denied. Subject is what was denied, Subscribe is true

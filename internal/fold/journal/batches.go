@@ -18,7 +18,8 @@ type LeftBatch struct {
 	Revision uint64 `json:"revision,string"`
 	Reason   string `json:"reason"`
 
-	isCut bool // by the selection
+	isCut bool   // by the selection
+	first uint64 // the revision of its first message
 }
 
 // selectBatch makes the plan's range that of the batch which has the revision Selection.Batch.
@@ -119,7 +120,7 @@ func (p *Plan) KeepBatchesWhole() {
 		isUnit := len(b.members)+b.missing > 1
 		if b.First == p.batch.First || isUnit && slices.ContainsFunc(b.members, isSelected) {
 			reason, isCut := p.explain(b, steps)
-			p.left[b.Revision()] = LeftBatch{b.Revision(), reason, isCut}
+			p.left[b.Revision()] = LeftBatch{b.Revision(), reason, isCut, b.First}
 		}
 	}
 }
@@ -197,8 +198,10 @@ func (p *Plan) explain(b *tiedBatch, steps map[string]*Step) (reason string, isC
 	byRevision := func(c *Change, revision uint64) int { return cmp.Compare(c.At.Revision, revision) }
 	i, _ := slices.BinarySearchFunc(changes, revision, byRevision)
 	s, c, until := steps[key], changes[i], p.selection.Until
+	laterUntil := p.selection.LaterUntil // which adds no row to the selection
+	isOnlyLater := s == nil && laterUntil != protocol.Point{} && until.Before(c.At) && !laterUntil.Before(c.At)
 	switch {
-	case !p.h.selects(key):
+	case !p.h.selects(key), isOnlyLater:
 		return fmt.Sprintf("its row %q is not selected", key), true
 	case !p.since.Before(c.At):
 		return fmt.Sprintf("the range must begin at revision %d or earlier to include it", b.First-1), true

@@ -76,7 +76,9 @@ func (p *Plan) addLeftBatches(e *incomplete) {
 	if len(left) == 0 {
 		return
 	}
-	hint := "`fold log DIR` shows the rows of each batch"
+	const advice = "correct its rows with a new batch, or see with `fold revert DIR --to %d --dry-run` " +
+		"what undoing all later changes too would write"
+	hint := fmt.Sprintf(advice, left[0].first-1)
 	if b := left[0]; b.isCut {
 		hint = fmt.Sprintf("`fold revert DIR --batch %d` selects all of that batch", b.Revision)
 	}

@@ -11,8 +11,8 @@ import (
 // tiedRow is a row with a change that belongs to a batch, or that may hide one that does.
 type tiedRow struct {
 	key string
-	// cuts has the revisions from which the row's changes can count as undone, in ascending order. The first one holds.
-	// If writes is true, the revert writes the value from before that one. For any other, the row has that value.
+	// cuts lists, in ascending order, the revisions from which the row's changes can count as undone. cuts[0] applies.
+	// If writes is true, the revert restores the value from before cuts[0]. For any other cut, the row has that value.
 	cuts   []uint64
 	writes bool
 	// links has its changes that are not yet known to stay, in ascending order.

@@ -40,7 +40,7 @@ type Locks struct {
 	removalDenied atomic.Bool
 }
 
-// turnstile is a mutex whose waiters pass in order, and can give up. Locks.Enter creates those of Locks.
+// turnstile is a mutex whose waiters pass in order, and can give up.
 type turnstile chan struct{}
 
 func (t turnstile) enter(ctx context.Context) error {

@@ -186,3 +186,8 @@ func (t *Table) Matches(key string) bool {
 	}
 	return true
 }
+
+// HasVar reports whether the table's key has a variable of that name.
+func (t *Table) HasVar(name string) bool {
+	return slices.ContainsFunc(t.Vars, func(v Var) bool { return v.Name == name })
+}

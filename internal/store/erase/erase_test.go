@@ -97,6 +97,29 @@ func TestSteadyPurgesTakeABoundedShareOfTheTime(t *testing.T) {
 	})
 }
 
+func TestASecretThatAnEarlierProcessHasLeftIsErasedAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		earlier := NewQueue(Backend{})
+		earlier.Stage(Urgent, Row("secret"))
+		purge(earlier, "secret")
+
+		q := NewQueue(Backend{})
+		q.Load(earlier.Record())
+		q.Pass = func(_ context.Context, c Class) (time.Duration, error) {
+			q.Take(c)
+			q.Done(c)
+			return 0, nil
+		}
+		var tasks task.Group
+		defer tasks.Stop()
+		Worker{Store: emptyStore{}, Queue: q}.AddTo(&tasks)
+		synctest.Wait()
+		if q.Due(Urgent) {
+			t.Error("the erasure is still due, want it done before any time has passed")
+		}
+	})
+}
+
 func TestFirstListEndsWithAnyOtherBatch(t *testing.T) {
 	for _, c := range []struct {
 		empty          bool

@@ -32,11 +32,17 @@ func (w Worker) AddTo(g *task.Group) {
 
 func (w Worker) task(q *Queue, c Class) task.Task {
 	unfinished, failures := false, 0
+	// A series of short runs would never erase a secret if each of them waited first.
+	isOverdue := c == Urgent && q.Due(c)
 	do := func(ctx context.Context) (task.Next, error) {
 		if !unfinished && !q.Due(c) {
 			return task.Next{}, nil
 		}
-		if err := backoff.Sleep(ctx, gather+jitter.Below(c.spread(w.Store.Stats().DiskBytes))); err != nil {
+		wait := gather + jitter.Below(c.spread(w.Store.Stats().DiskBytes))
+		if isOverdue {
+			wait, isOverdue = 0, false
+		}
+		if err := backoff.Sleep(ctx, wait); err != nil {
 			return task.Next{}, err
 		}
 		pause, err := w.attempt(ctx, q, c)

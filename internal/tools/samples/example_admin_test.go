@@ -356,14 +356,10 @@ func (a *adminAPI) emptyTenant(ctx context.Context, key adminv1fold.TenantKey, t
 	if !tenant.GetDeleted() || tenant.GetEmptied() {
 		return nil
 	}
-	plan, err := a.db.Tables.App.Plan(ctx, nil, adminv1fold.AppByTenant(key.ID))
-	if err != nil {
-		return err
-	}
-	if _, err := plan.Apply(ctx, fold.Force()); err != nil {
+	if _, err := a.db.Tables.App.DeleteAll(ctx, adminv1fold.AppByTenant(key.ID)); err != nil {
 		return err // Reconcile calls again
 	}
-	_, err = a.db.Tables.Tenant.Mutate(ctx, key, func(now *adminv1.Tenant, exists bool) (*adminv1.Tenant, error) {
+	_, err := a.db.Tables.Tenant.Mutate(ctx, key, func(now *adminv1.Tenant, exists bool) (*adminv1.Tenant, error) {
 		if !exists {
 			return nil, errors.New("the tenant is gone") // Reconcile calls again, with nil
 		}

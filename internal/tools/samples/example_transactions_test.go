@@ -7,6 +7,8 @@ import (
 	"log"
 	"testing"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/foldtest"
 	billingv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/billing/v1"
@@ -17,11 +19,14 @@ import (
 type billingDB = fold.DB[billingv1fold.BillingTables]
 
 func transfer(ctx context.Context, db *billingDB, t *billingv1.Transfer) error {
-	if t.Amount <= 0 {
-		return errors.New("the amount must be positive")
+	if t.RequestId == "" || t.Amount <= 0 {
+		return errors.New("a transfer needs a request ID and a positive amount")
 	}
 	return db.Transact(ctx, func(ctx context.Context, b *fold.Batch) error {
-		_, isDone, err := db.Tables.Transfer.GetIn(ctx, b, billingv1fold.TransferKey{RequestID: t.RequestId})
+		done, isDone, err := db.Tables.Transfer.GetIn(ctx, b, billingv1fold.TransferKey{RequestID: t.RequestId})
+		if isDone && !proto.Equal(done, t) {
+			return errors.New("another transfer has this request ID")
+		}
 		if err != nil || isDone {
 			return err
 		}

@@ -27,6 +27,9 @@ var otherTests = map[string][]string{
 	"Full disk":                     {"runtime/store/pebblestore TestLowSpaceStopsWritesOnly", "internal/proof/drill TestDiskFull"},
 	"Derived values":                {"internal/proof/nodes TestDeriveRejectsOneRow", "internal/proof/nodes TestDeriveChangesWithAnAtomicBatch"},
 	"Reconcile":                     {"internal/proof/reconcile TestTheOutsideComesToEqualTheTable"},
+	"Transactions":                  {"internal/proof/partitions TestAnswersAreTrueWhilePartitionsHeal"},
+	"Undo":                          {"internal/proof/undo TestRandomRevertsKeepTheTotal"},
+	"Locks":                         {"foldtest TestHoldersOfALockSeeEachOthersWrites"},
 	"Locking":                       {"runtime/store/pebblestore TestConformance"},
 }
 
@@ -57,6 +60,9 @@ var firstTierTests = map[string]string{
 	"Same release, same rows":       "internal/proof/projections TestSameReleaseSameRows",
 	"Fleet":                         "runtime/fleet TestWaitSaysYesOnlyForServedWrites",
 	"Revocation":                    "cmd/fold TestRevokingGuide",
+	"Transactions":                  "foldtest TestATransactionRunsAgainIfARowThatItReadHasChanged",
+	"Undo":                          "internal/proof/undo TestRevertLeavesABatchThatItWouldTear",
+	"Locks":                         "foldtest TestCutOffHolderLosesItsLockFirst",
 	"Fence":                         "internal/proof/writes TestFencedWriters",
 	"Names":                         "internal/proof/owners TestNameHasOneServer",
 }

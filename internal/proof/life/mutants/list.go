@@ -187,4 +187,19 @@ var All = []Mutant{
 		File: "runtime/lead.go", At: "func (c *candidate) awaitHead(", Then: "return nil",
 		Event: "elect a node that is behind", Check: "a winner reads what was written before it won",
 	},
+	{
+		Name: "skew", Guarantee: "Transactions", Fault: "a commit does not check the rows that were only read",
+		File: "runtime/transactread.go", At: "func (tx *transaction) addChecks(", Then: "return deadline, nil",
+		Package: "foldtest", Test: "TestATransactionRunsAgainIfARowThatItReadHasChanged", Check: "after 1 calls",
+	},
+	{
+		Name: "tear", Guarantee: "Undo", Fault: "a revert never leaves a batch",
+		File: "internal/fold/journal/ties.go", At: "func (t *ties) leave(", Then: "return",
+		Package: "internal/proof/undo", Test: "TestRevertLeavesABatchThatItWouldTear", Check: "want",
+	},
+	{
+		Name: "lapse", Guarantee: "Locks", Fault: "a holder is not told that its lock has lapsed",
+		File: "runtime/lock.go", At: "func lostLock(", Then: "return context.Canceled",
+		Package: "foldtest", Test: "TestCutOffHolderLosesItsLockFirst", Check: "the old holder",
+	},
 }

@@ -248,6 +248,30 @@ func TestATransactionSeesItsOwnWrites(t *testing.T) {
 		})
 		w.want(err, nil, 1, "a=101 b=7 c=2")
 	})
+	inBank(t, "a write after a purge", func(w *bank) {
+		err := w.transact(func(ctx context.Context, b *fold.Batch) error {
+			w.accounts.DeleteIn(b, accountKey("a"), fold.Purge())
+			w.add(ctx, b, "a", 1)
+			return nil
+		})
+		if err == nil || !strings.Contains(err.Error(), "would drop the purge") {
+			w.Errorf("got %v, want a refusal that names the purge", err)
+		}
+		w.want(nil, nil, 1, "a=100 b=100")
+	})
+	inBank(t, "reads after an invalid write", func(w *bank) {
+		err := w.transact(func(ctx context.Context, b *fold.Batch) error {
+			w.Tables.Transfer.PutIn(b, &billingv1.Transfer{RequestId: "r", From: "\xff"})
+			for _, id := range []string{"a", "b", "a", "b"} {
+				w.add(ctx, b, id, 1)
+			}
+			return nil
+		})
+		if rejection, ok := errors.AsType[*fold.Rejection](err); !ok || rejection.Key != "transfer.r" {
+			w.Errorf("got %v, want the rejection of transfer.r", err)
+		}
+		w.want(nil, nil, 1, "a=100 b=100")
+	})
 	inBank(t, "no read between two writes", func(w *bank) {
 		err := w.transact(func(ctx context.Context, b *fold.Batch) error {
 			from, to := w.get(ctx, b, "a"), w.get(ctx, b, "a")

@@ -21,6 +21,8 @@ var ErrInTransaction = gate.ErrInTransaction
 var (
 	errCommitInTransaction = errors.New("commit batch: Transact commits its batch when the function returns nil")
 	errNoTransaction       = errors.New("GetIn needs the batch of a running function of Transact")
+	errReplacesPurge       = errors.New("the transaction has purged the row, and this write would drop the purge; " +
+		"write it after the transaction")
 	// errStale ends an attempt that has read a row which has changed since.
 	errStale = errors.New("a row has changed since it was read")
 )

@@ -62,7 +62,7 @@ func storeWithRejections(t *testing.T, rejected int) *countingStore {
 }
 
 // scanRoutes runs the scan of a start that accepts only empty values, and returns its log.
-func scanRoutes(t *testing.T, s store.Store, serve func(Offered)) string {
+func scanRoutes(t *testing.T, s store.Store, serve func(Offered), changes ...func(*Migration)) string {
 	t.Helper()
 
 	var log strings.Builder
@@ -73,6 +73,9 @@ func scanRoutes(t *testing.T, s store.Store, serve func(Offered)) string {
 		Tables:    []Table{{Codec: codec, Owns: anyKey, ValidKey: anyKey}},
 		Log:       slog.New(slog.NewTextHandler(&log, nil)),
 		BatchRows: storedRows / 10,
+	}
+	for _, change := range changes {
+		change(&m)
 	}
 	scans, _, err := m.Begin(t.Context(), nil)
 	testkit.Must(t, err)

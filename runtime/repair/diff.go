@@ -48,6 +48,8 @@ type listing struct {
 	highest  uint64
 	// agedOut is true if an age-out marker was listed.
 	agedOut bool
+	// census, if not nil, is told of each key.
+	census Census
 }
 
 // list lists the bucket. planned is the log's expected creation time and before its latest known state. check returns
@@ -119,6 +121,9 @@ func (p *Repairer) fillListing(ctx context.Context, l *listing, ttls *ttlRecorde
 }
 
 func (l *listing) add(k kv.KeyVersion) error {
+	if l.census != nil {
+		l.census.Listed(k)
+	}
 	if !l.allMarkers && isOldMarker(k, l.before.Last) {
 		return l.markers.add(k)
 	}

@@ -145,10 +145,11 @@ func (f *Follower) startAudit(e machine.Audit) {
 	}
 	fold := &auditedFold{injector: injector{f: f, audit: a.id, ofFirstLoad: a.loadDoubt != 0}}
 	auditor := f.newRepairer(fold)
+	census := &auditCensus{f: f, fold: fold, lacksTTLs: f.mirrors() && f.m.Doubts().Mirrored}
 	q := repair.AuditRequest{
 		Cursor: e.Committed, Known: f.log.getIdentity(), Owed: e.PendingAudit, WaitApplied: fold.waitApplied,
 		Fits: f.cfg.Fits, Tables: f.cfg.Tables, MarkUpTo: e.MarkUpTo, DeletesSince: f.deletes.since.Load,
-		SuspectUpTo: f.log.purgeSeen.get(),
+		SuspectUpTo: f.log.purgeSeen.get(), Census: census,
 	}
 	f.wg.Go(func() {
 		defer cancel()
@@ -169,7 +170,7 @@ func (f *Follower) startAudit(e machine.Audit) {
 		if report.Artifact != "" || out.SettleErr != nil {
 			worked = 0 // a download can take hours, and the next audit is unlikely to need one
 		}
-		f.post(auditEnded{in, report, worked, out.SuspectUpTo})
+		f.post(auditEnded{in, report, worked, out.SuspectUpTo, census.next})
 	})
 }
 
@@ -194,6 +195,9 @@ func (f *Follower) audited(ev auditEnded) machine.Input {
 		a.failures = 0
 	}
 	succeeded := in.Err == nil && a.stop != nil
+	if succeeded && ev.baseline != nil {
+		f.baselines.pending.Store(ev.baseline)
+	}
 	if succeeded && in.Settled != 0 {
 		a.loadDoubt = 0
 		f.takePurgeSeen(in.Settled, ev.purgeSeen)

@@ -197,6 +197,7 @@ type auditEnded struct {
 	worked time.Duration
 	// purgeSeen is repair.AuditOutcome.SuspectUpTo.
 	purgeSeen uint64
+	baseline  *baselineChange // may be nil
 }
 
 func (e auditEnded) handle(f *Follower) machine.Input {

@@ -120,6 +120,7 @@ func (f *Follower) apply(flush machine.Flush) (err error) {
 		return fmt.Errorf("read the store's records: %w", err)
 	}
 	ops = f.flush.stored.appendOps(ops, f.flush.want)
+	ops = f.baselines.appendOp(ops, flush.Cursor)
 	ops = f.appendTransient(ops, b.Updates, flush.Cursor)
 	if f.cfg.Deriver == nil {
 		if ops, err = f.notes.appendOps(ops, f.cfg.Store, f.cfg.Tables, f.flush.batches); err != nil {
@@ -157,6 +158,7 @@ func (f *Follower) apply(flush machine.Flush) (err error) {
 // noteCommit updates what the follower derives from the committed updates.
 func (f *Follower) noteCommit(flush machine.Flush) {
 	f.notes.committed()
+	f.baselines.committed()
 	f.safetyCommitted(flush)
 	newest := f.newestRow.Load()
 	for _, b := range f.flush.batches {

@@ -57,6 +57,7 @@ type Follower struct {
 	progress  progress      // belongs to the ticks of the start
 	notes     rowNotes
 	deletes   recentDeletes
+	baselines baselines
 	sweeper   *sweeper // nil if no row can expire
 
 	boundedTo atomic.Pointer[layout.BoundedTo]

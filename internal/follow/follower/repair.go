@@ -138,6 +138,9 @@ func (f *Follower) checkRelist(isRecorded bool) {
 
 func (f *Follower) startRepair(e machine.Repair) {
 	f.endAudit()
+	if !e.Committed.IsNone() {
+		f.baselines.drop()
+	}
 	f.repairs.startedAt = e.Committed
 	f.draft.noteLogChange(e.Err)
 	q := repair.Request{Cursor: e.Committed, Known: f.log.getIdentity(), Owed: e.PendingAudit, Err: e.Err, Fits: f.cfg.Fits, Tables: f.cfg.Tables}

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/typedfold/fold/internal/follow/census"
 	"github.com/typedfold/fold/internal/follow/machine"
 	"github.com/typedfold/fold/internal/kv/eviction"
 	"github.com/typedfold/fold/internal/kv/settle"
@@ -51,6 +52,8 @@ type openWatch struct {
 	sawTTL    bool      // on a log that was stated to have none
 	misses    misses    // of the batch being received
 	behind    bool      // it was interrupted, and has not delivered the backlog yet
+
+	baseline *census.Baseline // nil unless the watch is delivering a first load
 }
 
 // open starts a receiver, which opens a watch and posts the result.
@@ -98,6 +101,9 @@ func (f *Follower) open(e machine.OpenWatch) {
 		}
 		ow.ctx, ow.cancel = context.WithCancel(f.ctx)
 		ow.order.after = req.After.Revision()
+		if e.After.IsNone() {
+			ow.baseline = f.newBaseline(info)
+		}
 		ow.gaps, ow.arrivals = newGapDetector(req, info, f.log.markerRules), newArrivals(req, info)
 		in := OpenedInput(info, req.After, listed)
 		in.Evicted, in.AuditReasons = f.sawEviction(req.Known, info), Doubts(f.cfg.Tables, in.AuditReasons)
@@ -229,6 +235,7 @@ func (f *Follower) addDelivery(ow *openWatch, batch *Batch, s *machine.Batch, d 
 	}
 	ow.arrivals.observe(batch, from, d, ow.gaps.skipped != skipped)
 	f.summarize(ow, batch, s, from)
+	f.noteLoaded(ow, batch.Updates[from:], d.Frontier)
 	f.Receipts.Add(batch.Updates[from:])
 	f.cfg.Parting.Received(batch.Updates[from:])
 	ow.turn.Received(len(batch.Updates)-from, s.Bytes-bytes)
@@ -340,6 +347,8 @@ func (f *Follower) dropOld(ow *openWatch, b *Batch, from int) kv.AuditReason {
 	if late == 0 {
 		return 0
 	}
+	ow.baseline = nil
+	f.baselines.drop()
 	if !ow.warned {
 		ow.warned = true
 		f.cfg.Logger.Warn("fold: dropped an update that arrived out of order; an audit is pending", "revision", late, "newest", ow.order.newest)

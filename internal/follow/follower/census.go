@@ -1,0 +1,213 @@
+package follower
+
+import (
+	"context"
+	"errors"
+	"iter"
+	"sync/atomic"
+	"time"
+
+	"github.com/typedfold/fold/internal/follow/census"
+	"github.com/typedfold/fold/internal/kv/bulk"
+	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/store"
+)
+
+// This file connects audits to package census. A first load or an audit yields a baseline, and a later commit stores
+// it. The baseline describes the log, so updates need not change it. A repair may change any row, and removes it.
+
+const (
+	// metaCensus holds the record of a census.Baseline.
+	metaCensus = "census"
+	// fewKeys is the number of keys up to which a listing takes about as few messages as a census.
+	fewKeys = 100
+)
+
+var (
+	errNoBaseline     = errors.New("no recent listing of this bucket is recorded")
+	errTTLsUnrecorded = errors.New("the TTLs of the rows must be read")
+)
+
+// baselineChange is a record that has yet to be stored. An empty one removes the stored record.
+type baselineChange struct {
+	record []byte
+	// from is the lowest cursor that it may be committed with.
+	from uint64
+}
+
+// baselines holds the latest baselineChange until it is committed. It is safe for concurrent use.
+type baselines struct {
+	pending atomic.Pointer[baselineChange]
+	writing *baselineChange // by the commit in progress; belongs to the worker
+}
+
+func (b *baselines) drop() { b.pending.Store(new(baselineChange)) }
+
+func (b *baselines) appendOp(ops []store.Op, cursor kv.Cursor) []store.Op {
+	b.writing = b.pending.Load()
+	if b.writing == nil || cursor.Revision() < b.writing.from {
+		b.writing = nil
+		return ops
+	}
+	record := b.writing.record
+	return append(ops, store.Op{Key: store.MetaKey(metaCensus), Value: record, Delete: len(record) == 0})
+}
+
+func (b *baselines) committed() {
+	b.pending.CompareAndSwap(b.writing, nil)
+	b.writing = nil
+}
+
+func (b *baselines) latest(s store.Getter) ([]byte, error) {
+	if change := b.pending.Load(); change != nil {
+		return change.record, nil
+	}
+	return store.Meta(s, metaCensus)
+}
+
+// counter returns nil if the fold's audits always list a log.
+func (f *Follower) counter(log kv.LogInfo) bulk.Counter {
+	counter, ok := f.logHas.Bulk.(bulk.Counter)
+	hasAudits := f.cfg.Store != nil && f.cfg.Reader != nil
+	if !ok || !hasAudits || log.Subjects <= fewKeys || !counter.CanCount(f.cfg.Scope) {
+		return nil
+	}
+	return counter
+}
+
+// newBaseline returns an empty baseline for a listing or a load that begins now, or nil if none is needed.
+func (f *Follower) newBaseline(log kv.LogInfo) *census.Baseline {
+	if f.counter(log) == nil {
+		return nil
+	}
+	return &census.Baseline{
+		Log: log.Created.UnixNano(), Listed: time.Now().UnixNano(), Scope: f.cfg.Scope.String(), At: log.Last,
+	}
+}
+
+// noteLoaded adds a delivery to the baseline of a first load. A load that takes several watches yields none.
+func (f *Follower) noteLoaded(ow *openWatch, updates []kv.Update, frontier uint64) {
+	if ow.baseline == nil {
+		return
+	}
+	for i := range updates {
+		u := &updates[i]
+		frontier = max(frontier, u.Version.Seq())
+		if u.Op != kv.OpPut {
+			ow.baseline.Add(kv.KeyVersion{Key: u.Key, Version: u.Version, Op: u.Op, UnixNano: u.UnixNano, TTL: u.TTL})
+		}
+	}
+
+	if head := ow.reading.info.Last; frontier >= head {
+		f.baselines.pending.Store(&baselineChange{record: ow.baseline.Record(), from: head})
+		ow.baseline = nil
+	}
+}
+
+// auditCensus is the repair.Census of one audit.
+type auditCensus struct {
+	f    *Follower
+	fold *auditedFold
+	// lacksTTLs is true if only a listing has the TTLs of some rows.
+	lacksTTLs bool
+
+	listing *census.Baseline // of the listing in progress; may be nil
+	next    *baselineChange  // to store if the audit succeeds; may be nil
+}
+
+func (a *auditCensus) Check(ctx context.Context, log kv.LogInfo) (rows, listed uint64, err error) {
+	f := a.f
+	a.listing, a.next = f.newBaseline(log), nil
+	if a.lacksTTLs {
+		return 0, 0, errTTLsUnrecorded
+	}
+	record, err := f.baselines.latest(f.cfg.Store)
+	if err != nil {
+		return 0, 0, err
+	}
+	base, ok := census.Parse(record)
+	counter := f.counter(log)
+	if !ok || counter == nil || !base.Serves(log, f.cfg.Scope, time.Now()) {
+		return 0, 0, errNoBaseline
+	}
+
+	if err := a.fold.waitApplied(ctx, log.Last); err != nil {
+		return 0, 0, err
+	}
+	settled := f.Status().Settled // before the snapshot, which must not be older
+	snap, err := f.cfg.Store.Snapshot()
+	if err != nil {
+		return 0, 0, err
+	}
+	defer func() { _ = snap.Close() }()
+
+	scope := f.cfg.Scope
+	stored := censusRows{snap, scope, settled}
+	result, err := census.Check(ctx, base, stored, censusLog{counter, scope}, census.DefaultLimits())
+	if err == nil {
+		a.next = &baselineChange{record: result.Next.Record()}
+	}
+	return result.Rows, result.Listed, err
+}
+
+func (a *auditCensus) Listed(k kv.KeyVersion) {
+	if a.listing != nil {
+		a.listing.Add(k)
+	}
+}
+
+func (a *auditCensus) Compared() {
+	if a.listing != nil {
+		a.listing.At = min(a.listing.At, a.f.Status().Settled)
+		a.next = &baselineChange{record: a.listing.Record()}
+	}
+}
+
+// censusRows is a census.Rows.
+type censusRows struct {
+	snap    store.Snapshot
+	scope   kv.Scope
+	settled uint64
+}
+
+func (r censusRows) Settled() uint64 { return r.settled }
+
+func (r censusRows) Cursor() uint64 { return r.snap.Cursor().Revision() }
+
+// EachRevision does not use store.EachRow, which would decode and allocate each key.
+func (r censusRows) EachRevision(ctx context.Context, visit func(uint64)) error {
+	prefixes := r.scope.List()
+	if r.scope.IsAll() {
+		prefixes = []string{""}
+	}
+	for _, prefix := range prefixes {
+		err := store.EachValue(ctx, r.snap, store.AppendKey(nil, store.SpaceData, prefix), func(_, value []byte) error {
+			record, err := store.ParseRecord(value)
+			visit(record.Version.Seq())
+			return err
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r censusRows) Row(key string) (revision uint64, unixNano int64, err error) {
+	record, _, err := store.RowHeader(r.snap, key)
+	return record.Version.Seq(), record.UnixNano, err
+}
+
+// censusLog is a census.Log.
+type censusLog struct {
+	counter bulk.Counter
+	scope   kv.Scope
+}
+
+func (l censusLog) VersionsAfter(ctx context.Context, revision uint64) iter.Seq2[kv.KeyVersion, error] {
+	return l.counter.VersionsIn(ctx, l.scope, revision)
+}
+
+func (l censusLog) CountKeys(ctx context.Context) (bulk.KeyCount, error) {
+	return l.counter.CountKeys(ctx, l.scope)
+}

@@ -196,7 +196,7 @@ func (f *Follower) audited(ev auditEnded) machine.Input {
 	}
 	succeeded := in.Err == nil && a.stop != nil
 	if succeeded && ev.baseline != nil {
-		f.baselines.pending.Store(ev.baseline)
+		f.baselines.set(ev.baseline)
 	}
 	if succeeded && in.Settled != 0 {
 		a.loadDoubt = 0

@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 	"iter"
-	"sync/atomic"
+	"sync"
 	"time"
 
 	"github.com/typedfold/fold/internal/follow/census"
@@ -37,29 +37,45 @@ type baselineChange struct {
 
 // baselines holds the latest baselineChange until it is committed. It is safe for concurrent use.
 type baselines struct {
-	pending atomic.Pointer[baselineChange]
-	writing *baselineChange // by the commit in progress; belongs to the worker
+	mu      sync.Mutex
+	pending *baselineChange
+	writing *baselineChange // by the commit in progress
 }
 
-func (b *baselines) drop() { b.pending.Store(new(baselineChange)) }
+func (b *baselines) set(change *baselineChange) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.pending = change
+}
+
+func (b *baselines) drop() { b.set(new(baselineChange)) }
 
 func (b *baselines) appendOp(ops []store.Op, cursor kv.Cursor) []store.Op {
-	b.writing = b.pending.Load()
-	if b.writing == nil || cursor.Revision() < b.writing.from {
-		b.writing = nil
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.writing = nil
+	if b.pending == nil || cursor.Revision() < b.pending.from {
 		return ops
 	}
+	b.writing = b.pending
 	record := b.writing.record
 	return append(ops, store.Op{Key: store.MetaKey(metaCensus), Value: record, Delete: len(record) == 0})
 }
 
 func (b *baselines) committed() {
-	b.pending.CompareAndSwap(b.writing, nil)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.pending == b.writing {
+		b.pending = nil
+	}
 	b.writing = nil
 }
 
 func (b *baselines) latest(s store.Getter) ([]byte, error) {
-	if change := b.pending.Load(); change != nil {
+	b.mu.Lock()
+	change := b.pending
+	b.mu.Unlock()
+	if change != nil {
 		return change.record, nil
 	}
 	return store.Meta(s, metaCensus)
@@ -99,7 +115,7 @@ func (f *Follower) noteLoaded(ow *openWatch, updates []kv.Update, frontier uint6
 	}
 
 	if head := ow.reading.info.Last; frontier >= head {
-		f.baselines.pending.Store(&baselineChange{record: ow.baseline.Record(), from: head})
+		f.baselines.set(&baselineChange{record: ow.baseline.Record(), from: head})
 		ow.baseline = nil
 	}
 }

@@ -308,7 +308,7 @@ func (f *Follower) observeGaps(ow *openWatch, updates []kv.Update, d *kv.Deliver
 	return doubt.Why
 }
 
-// afterAbsence delays the audit that an absence calls for, so that a short job does not list the bucket at each run.
+// afterAbsence delays the audit that an absence calls for, so that a short job does not audit at each run.
 const afterAbsence = 10 * time.Second
 
 // hurryEvery keeps a watch that is always behind from auditing all the time.

@@ -47,7 +47,8 @@ func (b *censusBucket) audit(routes ...string) *runtime.RepairReport {
 func (b *censusBucket) start(o runtime.RepairOptions) *rig.Tables {
 	b.t.Helper()
 	var tb *rig.Tables
-	if options := (runtime.Options{Repair: o, Scope: b.scope, Logger: rig.Quiet}); b.scope.IsAll() {
+	options := runtime.Options{Repair: o, Scope: b.scope, Logger: rig.Quiet}
+	if b.scope.IsAll() {
 		tb = b.Node(b.t, "node", rig.StartOptions{Fold: options})
 	} else { // the other tables are outside the scope
 		builder := runtime.NewBuilder(b.Bucket, b.Store(b.t, "node"), options)

@@ -24,6 +24,7 @@ type day struct {
 	table *rig.Table
 
 	url, store string
+	server     rig.Server
 	bucket     *synthetic.Bucket
 	process    *rig.Process
 	follows    bool // a node of ours decodes each row with fold.Follow, even if it fills no map
@@ -57,7 +58,7 @@ func (d *day) measure(filled string) {
 	syscall.Sync() // or the load would share the disk with that copy
 	server := rig.StartNATS(dir)
 	defer server.Kill()
-	d.url, d.store = server.URL, filepath.Join(dir, "store")
+	d.server, d.url, d.store = server, server.URL, filepath.Join(dir, "store")
 	d.bucket = synthetic.OpenBucket(d.url, script.Bucket)
 	defer d.bucket.Close()
 
@@ -72,6 +73,9 @@ func (d *day) measure(filled string) {
 	}
 	if *starts { // two restarts, since Pebble may compact during every second one
 		steps = []func(){d.firstStart, d.cleanRestart, d.cleanRestart}
+	}
+	if *hour {
+		steps = []func(){d.firstStart, d.wholeRestart, d.busyHour}
 	}
 	for _, step := range steps {
 		step()
@@ -104,8 +108,12 @@ func (d *day) changedRoute() *routesv1.Route {
 }
 
 func (d *day) start() (began time.Time) {
+	args := []string{d.url, d.store, d.name, strconv.FormatBool(d.follows)}
+	if *hour {
+		args = append(args, shortAuditEvery.String())
+	}
 	began = time.Now()
-	d.process = rig.Start(d.program, d.url, d.store, d.name, strconv.FormatBool(d.follows))
+	d.process = rig.Start(d.program, args...)
 	return began
 }
 

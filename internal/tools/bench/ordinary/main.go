@@ -18,6 +18,7 @@ var (
 		"any of fold, map, indexed, memory, memory-indexed, watchall, and slipstream's rocksdb and fjall")
 	short      = flag.Bool("short", false, "measure only the first load, updates and one restart, as slipstream needs")
 	starts     = flag.Bool("starts", false, "measure only the first load and two restarts")
+	hour       = flag.Bool("hour", false, "measure only the first load, a restart with its audit, and a busy hour")
 	flood      = flag.Bool("flood", false, "measure only the first load, reads and a flood of updates")
 	pad        = flag.Int("pad", 0, "with -flood, more bytes in each route, which compress well")
 	slipstream = flag.String("slipstream", ".tmp/peers/release/slipbench", "slipstream's program")
@@ -59,6 +60,9 @@ func sideOf(name string) side {
 
 func main() {
 	rig.Main(func() {
+		if *hour && (*short || strings.Contains(*names, "memory")) {
+			rig.Fatalf("-hour supports neither -short nor a side in memory")
+		}
 		var sides []side
 		for name := range strings.SplitSeq(*names, ",") {
 			sides = append(sides, sideOf(name))

@@ -1,7 +1,7 @@
 // Command node is the README's program in a fleet. Its arguments are the server's URL, the store's directory,
 // "indexed" for the table with three indexes, "fold" for the one without, or "memory-indexed" or "memory" for those
 // with fold.InMemory, and "true" if it calls fold.Follow. The side "map" always does, and reads from the map that it
-// fills. The others read from their stores.
+// fills. The others read from their stores. A fifth argument sets the interval of audits.
 package main
 
 import (
@@ -9,6 +9,7 @@ import (
 	"os"
 	"strings"
 	"sync"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -30,6 +31,10 @@ func main() {
 	observe := func(c *fold.Config) {
 		c.BucketName = script.Bucket
 		c.OnApplied = func(a runtime.Applied) { progress.Advance(a.Cursor.Revision()) }
+		c.Events.AuditDone = func(r *runtime.RepairReport) { progress.Audited(r.Last) }
+		if len(os.Args) > 5 {
+			c.Repair.AuditEvery = rig.Must(time.ParseDuration(os.Args[5]))
+		}
 	}
 	options := []fold.Option{fold.Join("node", nil), observe}
 	if strings.HasPrefix(side, "memory") {

@@ -22,6 +22,8 @@ import (
 const (
 	// Await waits until the revision that follows is applied.
 	Await = "await"
+	// AwaitAudit waits until a node has audited its rows up to the revision that follows.
+	AwaitAudit = "audit"
 	// Record begins to note each Commit.
 	Record = "record"
 	// Commits ends that, and prints them as JSON.
@@ -68,6 +70,8 @@ func Obey(nc *nats.Conn, routes Routes, progress *Progress) {
 		switch command, argument, _ := strings.Cut(lines.Text(), " "); command {
 		case Await:
 			progress.Await(rig.Must(strconv.ParseUint(argument, 10, 64)))
+		case AwaitAudit:
+			progress.awaitAudit(rig.Must(strconv.ParseUint(argument, 10, 64)))
 		case Record:
 			progress.record(true)
 		case Commits:
@@ -103,6 +107,7 @@ type Progress struct {
 	mu        sync.Mutex
 	changed   sync.Cond
 	applied   uint64
+	audited   uint64
 	recording bool
 	commits   []Commit
 }
@@ -130,6 +135,22 @@ func (p *Progress) Await(revision uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for p.applied < revision {
+		p.changed.Wait()
+	}
+}
+
+// Audited notes that an audit has covered a revision.
+func (p *Progress) Audited(revision uint64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.audited = revision
+	p.changed.Broadcast()
+}
+
+func (p *Progress) awaitAudit(revision uint64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for p.audited < revision {
 		p.changed.Wait()
 	}
 }

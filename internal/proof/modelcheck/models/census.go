@@ -359,12 +359,15 @@ func (w censusWorld) model() modelcheck.Model[censusState, removalAct] {
 		starts = append(starts, s)
 	}
 
-	if w.concurrent { // these worlds have the most states
+	// Concurrent worlds have the most states, so each gets one start. A scope needs the one that leaves it a new key.
+	if w.scoped {
+		starts = starts[2:]
+	} else if w.concurrent {
 		starts = starts[:1]
 	}
 
 	properties := []modelcheck.Property[state]{modelcheck.Always(censusSound, func(s state) bool { return !s.wrong })}
-	if !w.forget {
+	if !w.forget && !w.scoped {
 		properties = append(properties, modelcheck.Sometimes(censusRecreated, func(s state) bool { return s.recreated }))
 	}
 	if w.concurrent && !w.scoped {

@@ -34,8 +34,7 @@ func TestScansCountEachLostRowOnce(t *testing.T) {
 }
 
 func TestTheVerdictsOfAnArtifactAreNoEvidence(t *testing.T) {
-	s := storeWithRejections(t, 350)
-	scanRoutes(t, s, nil, func(m *Migration) { m.Adopted = true })
+	s := storeWithRejections(t, 350, func(m *Migration) { m.Adopted = true })
 	message := string(new(unindexedv1.Route).ProtoReflect().Descriptor().FullName())
 	if got := testkit.Value(LoadLost(s, message)); got != 0 {
 		t.Errorf("%d rows are lost, want 0, since another service may have exported them", got)

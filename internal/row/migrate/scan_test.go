@@ -42,7 +42,7 @@ func (it countingIterator) Next() bool {
 }
 
 // storeWithRejections returns a store of storedRows routes, of which an earlier start has rejected some.
-func storeWithRejections(t *testing.T, rejected int) *countingStore {
+func storeWithRejections(t *testing.T, rejected int, changes ...func(*Migration)) *countingStore {
 	s := &countingStore{Store: testkit.Value(logstore.Open(t.TempDir(), logstore.Options{Durability: logstore.None}))}
 	t.Cleanup(func() { testkit.Must(t, s.Close()) })
 
@@ -56,7 +56,7 @@ func storeWithRejections(t *testing.T, rejected int) *countingStore {
 	}
 	testkit.Must(t, s.Apply(t.Context(), &b, kv.CursorAt(1)))
 
-	scanRoutes(t, s, nil)
+	scanRoutes(t, s, nil, changes...)
 	s.steps = 0
 	return s
 }

@@ -290,6 +290,9 @@ func (x *pageSettler) take(expected repair.Change, row *kept.PageRow) {
 	if namesSession := x.f.cfg.Tables.NamesSession; namesSession != nil && namesSession(new(row.Update())) {
 		return // such a row does not outlive its value
 	}
+	if expected.AbsentSince != 0 && x.hasExpired(&row.Row) { // the peer may have been cut off, and has yet to remove it
+		return
+	}
 
 	for _, value := range []*kept.Row{row.LastGood, &row.Row} {
 		if value != nil {
@@ -304,6 +307,12 @@ func (x *pageSettler) take(expected repair.Change, row *kept.PageRow) {
 	isLacked := expected.AbsentSince != 0 && x.f.cfg.Keeps(row.Key)
 	x.pending.shows = x.pending.shows || isLacked
 	x.Written++
+}
+
+// hasExpired reports whether a row's own TTL has ended, in a table whose rows end with that.
+func (x *pageSettler) hasExpired(row *kept.Row) bool {
+	ends := x.f.cfg.EndsWithTTL
+	return row.TTL > 0 && ends != nil && ends(row.Key) && row.Age(x.f.ServerTime()) >= row.TTL
 }
 
 func (x *pageSettler) confirm(ctx context.Context, expected repair.Change, seen kept.Seen) error {

@@ -36,14 +36,25 @@ const (
 	tick = 3 * time.Second
 )
 
+// expiredAtAPeer is the seed of a plot in which a peer that was cut off sends a row whose TTL has ended.
+const expiredAtAPeer = 107
+
 func TestRollouts(t *testing.T) {
 	count := *rolloutCount
 	if count == 0 {
 		count = testkit.Rounds(uint64(20))
 	}
 
+	var seeds []uint64
+	if *rolloutCount == 0 {
+		seeds = append(seeds, expiredAtAPeer)
+	}
+	for seed := range count {
+		seeds = append(seeds, *firstRollout+seed)
+	}
+
 	met := map[string]int{}
-	for seed := *firstRollout; seed < *firstRollout+count; seed++ {
+	for _, seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			cryptotest.SetGlobalRandom(t, seed) // for the jitter of the nodes
 			natstest.Virtual(t, func(t *testing.T) { newRollout(t, drawPlot(seed), met).play() })

@@ -42,7 +42,7 @@ type Auth struct {
 	grants atomic.Pointer[[]grant]
 
 	mu   sync.Mutex // held by Reload
-	file authFile
+	file *authFile  // nil if there is none
 }
 
 type grant struct {
@@ -120,7 +120,7 @@ func LoadAuth(path string) (*Auth, error) {
 	}
 	a, err := NewAuth(grants...)
 	if err == nil && isRegular(path) {
-		a.file = authFile{path: path, valid: grants, digest: sha256.Sum256(b), applied: true}
+		a.file = &authFile{path: path, valid: grants, digest: sha256.Sum256(b), applied: true}
 	}
 	return a, err
 }

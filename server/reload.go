@@ -36,12 +36,12 @@ type authFile struct {
 // If a token was removed or has lost a permission, its open reads end as unavailable. So do its sessions, once the
 // batches that they have admitted are acknowledged. A client that connects again is checked against the new grants.
 func (a *Auth) Reload() (changed bool, err error) {
-	if a == nil || a.file.path == "" {
+	if a == nil || a.file == nil {
 		return false, nil
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	f := &a.file
+	f := a.file
 	text, encodingErr, err := readDamaged(f.path)
 	if err != nil {
 		return false, fmt.Errorf("auth: %w", err)

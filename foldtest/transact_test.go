@@ -36,7 +36,8 @@ type bank struct {
 func inBank(t *testing.T, name string, test func(*bank), opts ...fold.Option) {
 	t.Run(name, func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			w := &bank{T: t, log: kvtest.NewLog(kvtest.Options{Bucket: "billing", Limits: kvtest.Limits{AllowTTL: true}})}
+			log := kvtest.NewLog(kvtest.Options{Bucket: "billing", Limits: kvtest.Limits{AllowTTL: true}})
+			w := &bank{T: t, log: log}
 			w.DB = foldtest.Open(t, billing.Billing, append(opts, onBucket(w.log))...)
 			w.accounts = w.Tables.Account
 			w.put("a", 100)
@@ -458,7 +459,8 @@ func TestATransactionReadsRowsOutsideTheScope(t *testing.T) {
 func TestASessionsTransactionLeavesTheRowsOfOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, db := t.Context(), foldtest.Open(t, owned.Tunnels)
-		mine, theirs := testkit.Value(db.StartSession(time.Minute, nil)), testkit.Value(db.StartSession(time.Minute, nil))
+		mine := testkit.Value(db.StartSession(time.Minute, nil))
+		theirs := testkit.Value(db.StartSession(time.Minute, nil))
 		synctest.Wait()
 		testkit.Value(db.With(theirs).Tunnel.Create(ctx, &ownedv1.Tunnel{Id: "theirs"}))
 

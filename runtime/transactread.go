@@ -15,7 +15,8 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// This file has the reads of a transaction. Each becomes the condition of its key's write, or else a check of the batch.
+// This file has the reads of a transaction. Each becomes the condition of its key's write, or else a check of the
+// batch.
 
 // transactionReads limits the concurrent reads with which a transaction confirms its rows.
 const transactionReads = 16
@@ -119,7 +120,8 @@ func (w *writer) getIn(ctx context.Context, b *Batch, k anyKey) (_ proto.Message
 		edit, err = c.beginEdit(ctx, k, nil)
 	default:
 		exists = true
-		edit, err = c.beginEdit(ctx, k, &kv.Update{Op: kv.OpPut, Key: key, Value: own.Value, ContentType: own.Put.ContentType})
+		written := &kv.Update{Op: kv.OpPut, Key: key, Value: own.Value, ContentType: own.Put.ContentType}
+		edit, err = c.beginEdit(ctx, k, written)
 	}
 	if err != nil {
 		return nil, false, err

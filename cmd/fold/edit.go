@@ -204,7 +204,7 @@ func (w *editCommand) update(row rowtext.Row) (*kv.BatchOp, error) {
 		op, err = w.table.Encode(row.Message, row.Vars)
 	default:
 		op, err = w.table.Patch(w.old, row.Message)
-		setsTTL := row.TTL != 0 || row.NoTTL && w.old.TTL != 0
+		setsTTL := row.TTL != 0 || (row.NoTTL && w.old.TTL != 0)
 		if err == nil && !setsTTL && (bytes.Equal(op.Value, w.old.Value) || proto.Equal(row.Message, w.decoded)) {
 			return nil, nil
 		}

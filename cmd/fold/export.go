@@ -171,7 +171,7 @@ func (f *exportFlags) exportStore(ctx context.Context, env func(string) string, 
 func (f *exportFlags) checkLoaded(s store.Store, prog *progress) error {
 	loading, _ := layout.Loading(s) // the export reports a store that can't be read
 	unloaded := mayBeUnloaded(s)
-	incomplete := loading || unloaded && hasHadANode(s.Info().Path)
+	incomplete := loading || (unloaded && hasHadANode(s.Info().Path))
 
 	switch {
 	case incomplete && !f.incomplete:

@@ -171,7 +171,8 @@ func (p *program) revert(ctx context.Context, f *revertFlags, path string, table
 		if err != nil {
 			return err
 		}
-		err = plan.Write(ctx, x.bucket, fenced, parts, func(n int) { x.prog.step(fmt.Sprintf("%d of %s written", n, plural(total, "row"))) })
+		progress := func(n int) { x.prog.step(fmt.Sprintf("%d of %s written", n, plural(total, "row"))) }
+		err = plan.Write(ctx, x.bucket, fenced, parts, progress)
 		r = base.with(plan, true)
 		if err != nil {
 			again := shell.Words(f.again(r.Cursor).selection()...)

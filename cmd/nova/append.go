@@ -370,7 +370,7 @@ func (a *appender) settle(ctx context.Context, t lineTicket, fail func(error)) {
 		fail(context.Cause(waiting))
 		r, err = t.Wait(context.WithoutCancel(ctx))
 	}
-	if mayBeStored(err) || err == nil && a.inDoubt != nil {
+	if mayBeStored(err) || (err == nil && a.inDoubt != nil) {
 		a.doubt(t.line, t.line)
 	}
 	if err != nil {

@@ -8,8 +8,8 @@ import (
 
 // Census can spare an audit its listing. A fold supplies its own.
 type Census interface {
-	// Check returns nil if it has proven that a listing of the log would change no row. It returns the number of rows, and
-	// of the messages that it has listed. After an error, the audit lists the log.
+	// Check returns nil if it has proven that a listing of the log would change no row. It returns the number of rows,
+	// and of the messages that it has listed. After an error, the audit lists the log.
 	Check(ctx context.Context, log kv.LogInfo) (rows, listed uint64, err error)
 	// Listed receives each key of that listing. Compared is called once the rows agree with it.
 	Listed(kv.KeyVersion)

@@ -118,7 +118,7 @@ func (p *Plan) KeepBatchesWhole() {
 			continue
 		}
 		isUnit := len(b.members)+b.missing > 1
-		if b.First == p.batch.First || isUnit && slices.ContainsFunc(b.members, isSelected) {
+		if b.First == p.batch.First || (isUnit && slices.ContainsFunc(b.members, isSelected)) {
 			reason, isCut := p.explain(b, steps)
 			p.left[b.Revision()] = LeftBatch{b.Revision(), reason, isCut, b.First}
 		}
@@ -176,7 +176,7 @@ func (p *Plan) setCuts(r *tiedRow, k *keyHistory, s *Step) {
 		r.cuts, r.writes, after = []uint64{s.from}, true, s.from
 	}
 	for _, c := range p.describe(k.changes, &k.newest) {
-		hasThatState := c.OldIsCurrent || c.OldExpired && !k.newest.Exists
+		hasThatState := c.OldIsCurrent || (c.OldExpired && !k.newest.Exists)
 		if hasThatState && !c.Erased && c.At.Revision > after {
 			r.cuts = append(r.cuts, c.At.Revision)
 		}

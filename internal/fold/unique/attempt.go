@@ -84,7 +84,8 @@ func (m *Memo) Begin(ctx context.Context, wants []Want, o Options) (*Attempt, er
 	a.addTakings(wants)
 
 	needsShare := slices.ContainsFunc(wants, func(w Want) bool { return w.AsShare })
-	// While a replica is silent, it may be impossible to prove that a refused row is not stored. A probe needs no proof.
+	// While a replica is silent, it may be impossible to prove that a refused row is not stored. A probe needs no
+	// proof.
 	if !o.IsContested && !needsShare && !m.log.MayHaveTwoLeaders() {
 		a.assignRows()
 		return a, nil

@@ -49,7 +49,8 @@ type Rows interface {
 
 // Log is the part of the log that is in scope.
 type Log interface {
-	// VersionsAfter lists the messages after a revision in order, at least up to the log's head at the time of the call.
+	// VersionsAfter lists the messages after a revision in order, at least up to the log's head at the time of the
+	// call.
 	VersionsAfter(ctx context.Context, revision uint64) iter.Seq2[kv.KeyVersion, error]
 	CountKeys(ctx context.Context) (bulk.KeyCount, error)
 }

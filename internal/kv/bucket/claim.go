@@ -109,8 +109,8 @@ type ClaimLog interface {
 	ClaimTerms() ClaimTerms
 	// RenewTerms reads the settings again, unless that was done in the last few seconds.
 	RenewTerms(ctx context.Context) error
-	// ConfirmedHead returns a state of the log that was current at some moment during the call. If match is not nil, any
-	// state that has that revision will do.
+	// ConfirmedHead returns a state of the log that was current at some moment during the call. If match is not nil,
+	// any state that has that revision will do.
 	ConfirmedHead(ctx context.Context, match *uint64) (kv.LogInfo, error)
 	// Probe returns the revision of the message that has a claim, or 0. It stores nothing. It may return ErrNoMarkers.
 	Probe(ctx context.Context, id string) (uint64, error)

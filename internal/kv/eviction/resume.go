@@ -49,7 +49,8 @@ func Lowered(id kv.LogIdentity, r kv.Retention) kv.LogIdentity {
 }
 
 // EvictedUnderRemovedLimit reports whether a log may have evicted a value under a max age or a size limit that its
-// identity has noted, and that it no longer has. The first eviction may have come after the last reading that showed it.
+// identity has noted, and that it no longer has. The first eviction may have come after the last reading that showed
+// it.
 func EvictedUnderRemovedLimit(known kv.LogIdentity, r kv.Retention) bool {
 	floor := gapAfter(kv.OpenRequest{Known: known}).Floor
 	hadMaxAge := floor.Life > ShortestTTL && floor.Life != Unlimited

@@ -133,7 +133,7 @@ func shortageOf(refusal *jetstream.APIError) shortage {
 // reached. Discovered URLs don't count, since a server announces one for each of its addresses, reachable or not.
 func (c Creation) namesAServerThatIsDown(ctx context.Context) bool {
 	domain := Domain(c.Prefix)
-	isOwnDomain := c.Prefix == jetstream.DefaultAPIPrefix || domain != "" && domain == c.Conn.ConnectedDomain()
+	isOwnDomain := c.Prefix == jetstream.DefaultAPIPrefix || (domain != "" && domain == c.Conn.ConnectedDomain())
 	if !isOwnDomain {
 		return false
 	}

@@ -7,8 +7,9 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// CountSubjects returns a stream's info, and the number of its subjects that match a filter. The server counts them just
-// after it has read the info, and blocks the stream's writes while it visits them. So the request is sent only once.
+// CountSubjects returns a stream's info, and the number of its subjects that match a filter. The server counts them
+// just after it has read the info, and blocks the stream's writes while it visits them. So the request is sent only
+// once.
 func (a API) CountSubjects(ctx context.Context, stream, filter string) (*jetstream.StreamInfo, uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()

@@ -183,7 +183,8 @@ func AskStanding(ctx context.Context, js jetstream.JetStream, bucket string, log
 const writerWindow = 50 * time.Millisecond
 
 // CheckNoHolder returns a *HeldError if a running node holds the rows of an earlier bucket of this name, and no
-// recovery has finished. log is the creation time of the bucket, or 0 if it is missing. A user who may not ask gets nil.
+// recovery has finished. log is the creation time of the bucket, or 0 if it is missing. A user who may not ask gets
+// nil.
 func CheckNoHolder(ctx context.Context, js jetstream.JetStream, bucket string, domains Domains, log int64) error {
 	reply, ok := askHolders(ctx, js.Conn(), bucket, domains, log)
 	if !ok || reply != holdsLost || isRecovered(ctx, js, bucket, log) {

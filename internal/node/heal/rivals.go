@@ -21,8 +21,8 @@ import (
 	"github.com/typedfold/fold/internal/sys/task"
 )
 
-// This file lets a command, or a writer that lacks a table, look up a running node's indexes, instead of listing a table. The question travels on the
-// subjects of rows.go, so whoever may ask can read all rows anyway.
+// This file lets a command, or a writer that lacks a table, look up a running node's indexes, instead of listing a
+// table. The question travels on the subjects of rows.go, so whoever may ask can read all rows anyway.
 //
 // The subject names the table's indexes, so that only a node with the same ones gets the question. A node whose bucket
 // is lost listens under the log 0.

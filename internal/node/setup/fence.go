@@ -36,7 +36,7 @@ func threatensFence(name string, from, to *config) bool {
 
 // sparesExempt reports whether a message with the TTL "never" outlives the max age, also at a restart of the server.
 func sparesExempt(c *config) bool {
-	return c.MaxAge == 0 || c.AllowMsgTTL && (c.SubjectDeleteMarkerTTL > 0 || c.Storage == jetstream.MemoryStorage)
+	return c.MaxAge == 0 || (c.AllowMsgTTL && (c.SubjectDeleteMarkerTTL > 0 || c.Storage == jetstream.MemoryStorage))
 }
 
 // guardFence amends the results of wantedFindings if the bucket has a fencing token. It refuses the changes that would

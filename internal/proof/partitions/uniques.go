@@ -76,7 +76,8 @@ func (u *uniques) start(ctx context.Context, w *world) error {
 			return err
 		}
 		services := db.Tables.Service
-		u.clients = append(u.clients, contender{services.ServiceWriter, db.NewBatch, db.Transact, services.ServiceTable})
+		client := contender{services.ServiceWriter, db.NewBatch, db.Transact, services.ServiceTable}
+		u.clients = append(u.clients, client)
 	}
 	if err := u.startNodeless(ctx, w); err != nil {
 		return err

@@ -80,7 +80,8 @@ func withTellers(t *testing.T, test func(*testing.T, context.Context, []teller))
 			cluster := natstest.NewCluster(t, 3)
 			var tellers []teller
 			for i := range 3 {
-				tellers = append(tellers, newTeller(t, testkit.Value(cluster.Connect(i)), 3, runtime.WithFencingToken(token)))
+				nc := testkit.Value(cluster.Connect(i))
+				tellers = append(tellers, newTeller(t, nc, 3, runtime.WithFencingToken(token)))
 			}
 			if token != "" {
 				testkit.Value(runtime.Fence(testkit.Context(t), tellers[0].bucket, token))

@@ -11,8 +11,8 @@ import (
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// The census model covers the check that spares an audit its listing. The snapshot, the first listing, the count and the
-// second listing are one step each, with writes and purges between them. The last step passes what they saw to
+// The census model covers the check that spares an audit its listing. The snapshot, the first listing, the count and
+// the second listing are one step each, with writes and purges between them. The last step passes what they saw to
 // census.Check. No watch notices a rewind. A check that fails is followed by a full listing, which is one step.
 
 const (

@@ -151,7 +151,9 @@ func call(c Call) plant {
 }
 
 func TestCorrectHistoriesPass(t *testing.T) {
-	all := map[string]*History{"bucket": bucket(), "stream": stream(), "values": values(), "transactions": transactions()}
+	all := map[string]*History{
+		"bucket": bucket(), "stream": stream(), "values": values(), "transactions": transactions(),
+	}
 	for name, h := range all {
 		if got := Check(*h, testkit.Patience); len(got) > 0 {
 			t.Errorf("%s: got %v, want no finding", name, got)

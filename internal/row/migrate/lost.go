@@ -68,8 +68,7 @@ func LostOp(message string, lost uint64) store.Op {
 // appendLostOp appends the op that counts the rows which a chunk loses or gets back. The count is committed with the
 // verdicts, since a release that is killed and started again would otherwise find nothing that it loses.
 func (s *Scan) appendLostOp(ops []store.Op, keys []storedKey) ([]store.Op, error) {
-	// A projection computes its rows, and an artifact may have the verdicts of another service.
-	if s.plan.table.Codec.Schema.From != "" || s.m.Adopted {
+	if s.plan.table.Codec.Schema.From != "" { // a projection computes its rows
 		return ops, nil
 	}
 	var lost, recovered uint64

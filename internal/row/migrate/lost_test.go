@@ -32,11 +32,3 @@ func TestScansCountEachLostRowOnce(t *testing.T) {
 		t.Errorf("%d rows are lost, want 350", got)
 	}
 }
-
-func TestTheVerdictsOfAnArtifactAreNoEvidence(t *testing.T) {
-	s := storeWithRejections(t, 350, func(m *Migration) { m.Adopted = true })
-	message := string(new(unindexedv1.Route).ProtoReflect().Descriptor().FullName())
-	if got := testkit.Value(LoadLost(s, message)); got != 0 {
-		t.Errorf("%d rows are lost, want 0, since another service may have exported them", got)
-	}
-}

@@ -42,7 +42,7 @@ func (it countingIterator) Next() bool {
 }
 
 // storeWithRejections returns a store of storedRows routes, of which an earlier start has rejected some.
-func storeWithRejections(t *testing.T, rejected int, changes ...func(*Migration)) *countingStore {
+func storeWithRejections(t *testing.T, rejected int) *countingStore {
 	s := &countingStore{Store: testkit.Value(logstore.Open(t.TempDir(), logstore.Options{Durability: logstore.None}))}
 	t.Cleanup(func() { testkit.Must(t, s.Close()) })
 
@@ -56,13 +56,13 @@ func storeWithRejections(t *testing.T, rejected int, changes ...func(*Migration)
 	}
 	testkit.Must(t, s.Apply(t.Context(), &b, kv.CursorAt(1)))
 
-	scanRoutes(t, s, nil, changes...)
+	scanRoutes(t, s, nil)
 	s.steps = 0
 	return s
 }
 
 // scanRoutes runs the scan of a start that accepts only empty values, and returns its log.
-func scanRoutes(t *testing.T, s store.Store, serve func(Offered), changes ...func(*Migration)) string {
+func scanRoutes(t *testing.T, s store.Store, serve func(Offered)) string {
 	t.Helper()
 
 	var log strings.Builder
@@ -73,9 +73,6 @@ func scanRoutes(t *testing.T, s store.Store, serve func(Offered), changes ...fun
 		Tables:    []Table{{Codec: codec, Owns: anyKey, ValidKey: anyKey}},
 		Log:       slog.New(slog.NewTextHandler(&log, nil)),
 		BatchRows: storedRows / 10,
-	}
-	for _, change := range changes {
-		change(&m)
 	}
 	scans, _, err := m.Begin(t.Context(), nil)
 	testkit.Must(t, err)

@@ -125,7 +125,8 @@ type Reverted[K Key] struct {
 // If the journal does not have the rows at that time, nothing is written and the error matches ErrNotCovered. That includes
 // a point past the bucket's end, and a prefix with neither rows nor changes. If a row is Lost, or is Later although the options
 // select it, the others are written and the error matches ErrRevertIncomplete. If another row has taken a unique value
-// that would be restored, nothing is written and the error matches ErrDuplicate. A dry run returns the same errors.
+// that would be restored, the error matches ErrDuplicate. Nothing is written then, unless it took the value during
+// the revert. A dry run returns the same errors.
 //
 //go:noinline
 func (t *Table[K, V]) Revert(ctx context.Context, p Prefix[K], o RevertOptions) (r Reverted[K], err error) {

@@ -68,7 +68,8 @@ func (r *askedRows) indexesOf(t *rowcodec.Table) *index.Table {
 
 // admit applies the gate's rules to ops, which it may change. label names a row.
 func (r *askedRows) admit(ctx context.Context, ops []gate.Op, label func(key string) string) error {
-	return explainRefusal(ops, label, gate.Gate{Bucket: r.nodes.bucket, Rows: r}.Check(ctx, ops))
+	refusal := gate.Gate{Bucket: r.nodes.bucket, Rows: r}.Check(ctx, ops)
+	return explainRefusal(ops, label, "nothing was written", refusal)
 }
 
 // parts claims the unique values of operations that admit has passed. listedAt is the revision as of which the command
@@ -80,18 +81,18 @@ func (r *askedRows) parts(ops []gate.Op, label func(key string) string, listedAt
 	} else if r.askedAt != nil {
 		checkedTo = *r.askedAt
 	}
-	explain := func(err error) error { return explainRefusal(ops, label, err) }
+	explain := func(err error) error { return explainRefusal(ops, label, "that row was not written", err) }
 	return gate.Gate{Bucket: r.nodes.bucket}.Parts(ops, explain).CheckedTo(checkedTo)
 }
 
-// explainRefusal returns the command's error for one of the gate, which may be nil.
-func explainRefusal(ops []gate.Op, label func(key string) string, refusal error) error {
+// explainRefusal returns the command's error for one of the gate, which may be nil. outcome begins its hint.
+func explainRefusal(ops []gate.Op, label func(key string) string, outcome string, refusal error) error {
 	refusals := gate.Refusals(refusal)
 	if len(refusals) == 0 {
 		return nil
 	}
 
-	const hint = "nothing was written; to store the duplicate anyway, add --allow-duplicates"
+	hint := outcome + "; to store the duplicate anyway, add --allow-duplicates"
 	key, err := refusals[0].Key, refusals[0].Err
 	if duplicate, ok := errors.AsType[*gate.DuplicateError](err); ok {
 		err = fmt.Errorf("%w: %s has the same value in the unique index %s",

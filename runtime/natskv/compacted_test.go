@@ -72,35 +72,10 @@ func TestServersReadCompactedRevisionsFromTheLeader(t *testing.T) {
 			}
 		}
 
-		awaitNoConsumer := func(s jetstream.Stream) {
-			testkit.Eventually(t, "no consumer is left", func() bool {
-				info, err := s.Info(ctx)
-				return err == nil && info.State.Consumers == 0
-			})
-		}
-		awaitNoConsumer(stream)
-
-		// A misplaced consumer must not keep its successor from the last place.
-		config := stream.CachedInfo().Config
-		config.Name = "KV_tight"
-		config.Subjects = []string{"$KV.tight.>"}
-		config.MaxConsumers = 1
-		_, err = r.js.CreateStream(ctx, config)
-		testkit.Must(t, err)
-
-		tight, err := natskv.Bind(ctx, r.js, "tight", natskv.BucketConfig{})
-		testkit.Must(t, err)
-		testkit.Must(t, tight.Trimmer().Record(ctx, trim.Record{UpTo: 1}))
-
-		tightStream, err := r.js.Stream(ctx, config.Name)
-		testkit.Must(t, err)
-
-		for range 5 { // the first consumer may be on the leader by chance
-			w, err := tight.Open(ctx, kv.OpenRequest{Scope: kv.AllKeys()})
-			testkit.Must(t, err)
-			testkit.Must(t, w.Close(ctx))
-			awaitNoConsumer(tightStream)
-		}
+		testkit.Eventually(t, "no consumer is left", func() bool {
+			info, err := stream.Info(ctx)
+			return err == nil && info.State.Consumers == 0
+		})
 	})
 }
 

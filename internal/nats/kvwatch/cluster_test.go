@@ -32,6 +32,10 @@ type fakeCluster struct {
 	record          string // the reply to a read of the record of removed markers
 	uncompacted     bool
 
+	// With hasOnePlace, a consumer is refused while another exists, and for countsDeleted after its deletion.
+	hasOnePlace   bool
+	countsDeleted time.Duration
+
 	createTakes time.Duration
 	silence     time.Duration // of one follower, once a consumer has been requested
 
@@ -39,6 +43,8 @@ type fakeCluster struct {
 	infos   int
 	placed  map[string]string // the server of each consumer
 	deleted int
+	freeAt  time.Time
+	refused int
 }
 
 // source starts the API, and returns a source that uses it. Pull requests have no responders.
@@ -93,6 +99,11 @@ func (c *fakeCluster) info(*nats.Msg) any {
 }
 
 func (c *fakeCluster) create(m *nats.Msg) any {
+	if isFull := c.deleted < len(c.placed) || time.Now().Before(c.freeAt); c.hasOnePlace && isFull {
+		c.refused++
+		return json.RawMessage(`{"error":{"code":400,"err_code":10026,"description":"maximum consumers"}}`)
+	}
+
 	state := jsclient.ConsumerState{Name: strings.Split(m.Subject, ".")[4], NumPending: c.pending}
 	state.Cluster.Leader = c.places[min(len(c.placed), len(c.places)-1)]
 	c.placed[state.Name] = state.Cluster.Leader
@@ -101,6 +112,7 @@ func (c *fakeCluster) create(m *nats.Msg) any {
 
 func (c *fakeCluster) delete(*nats.Msg) any {
 	c.deleted++
+	c.freeAt = time.Now().Add(c.countsDeleted)
 	return struct{}{}
 }
 

@@ -35,6 +35,8 @@ const (
 	// The pauses before the later ones start at placementPauseFirst, and double up to placementPauseLast.
 	placementPauseFirst = 10 * time.Millisecond
 	placementPauseLast  = time.Second
+	// limitPauses is how many such pauses a cluster gets to stop counting a deleted consumer, about a second in all.
+	limitPauses = 7
 	// longList is the number of keys from which a needless list costs a fleet more than another round trip.
 	longList = 20_000
 )
@@ -110,11 +112,27 @@ func (src *Source) createConsumer(
 
 		state, err = src.createSome(ctx, info, config, p, n)
 		if jsclient.Code(err) == jsclient.CodeConsumerLimit { // misplaced ones may have held the last places
-			p.deletes.Wait()
-			state, err = src.createSome(ctx, info, config, p, 1)
+			state, err = src.createAfterDeletes(ctx, info, config, p)
 		}
 	}
 	return state, err
+}
+
+// createAfterDeletes creates one consumer in the place of the misplaced ones. A consumer's own server confirms its
+// deletion, but the meta leader enforces the limit, and may count that consumer a little longer.
+func (src *Source) createAfterDeletes(
+	ctx context.Context, info *jetstream.StreamInfo, config jsclient.ConsumerConfig, p *placement,
+) (jsclient.ConsumerState, error) {
+	p.deletes.Wait()
+	for pauses := 0; ; pauses++ {
+		state, err := src.createSome(ctx, info, config, p, 1)
+		if jsclient.Code(err) != jsclient.CodeConsumerLimit || pauses == limitPauses {
+			return state, err
+		}
+		if backoff.Sleep(ctx, backoff.Double(placementPauseFirst, pauses, placementPauseLast)) != nil {
+			return state, err
+		}
+	}
 }
 
 // createSome creates n consumers, returns one that p allows, and begins to delete the others. It returns errMisplaced

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/kv/trim"
+	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -71,6 +72,30 @@ func TestOnlyCostlyConsumersAreCreatedOneAtATime(t *testing.T) {
 			t.Errorf("%s: got %d consumers, the server %q and error %v, want %d and the leader",
 				name, created, server, err, c.want)
 		}
+	}
+}
+
+func TestAMisplacedConsumerLeavesTheLastPlaceToItsSuccessor(t *testing.T) {
+	open := func(countsDeleted time.Duration) (server string, refused int, err error) {
+		cluster := &fakeCluster{
+			history: 1, hasOnePlace: true, countsDeleted: countsDeleted,
+			leaders: []string{"leader"}, places: []string{"follower", "follower", "leader"},
+		}
+		server, _, err = cluster.open(t, kv.Cursor{})
+		return server, cluster.refused, err
+	}
+
+	for _, lag := range []time.Duration{0, time.Millisecond, time.Second} {
+		if server, _, err := open(lag); server != "leader" || err != nil {
+			t.Errorf("with a count that lags by %v: got a consumer on %q and error %v, want one on the leader",
+				lag, server, err)
+		}
+	}
+
+	const most = 10
+	if _, refused, err := open(time.Hour); jsclient.Code(err) != jsclient.CodeConsumerLimit || refused > most {
+		t.Errorf("with a place that stays taken: got error %v after %d refusals, want the limit after at most %d",
+			err, refused, most)
 	}
 }
 

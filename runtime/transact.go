@@ -206,7 +206,11 @@ func errOfTurns(err error) error {
 // prepareRepeat returns nil once the function may be called again. lost counts the earlier attempts.
 func (tx *transaction) prepareRepeat(ctx context.Context, lost int, took time.Duration) error {
 	err := ctx.Err()
-	if tx.reread == nil && err == nil { // the rival is not a caller that this one has just waited for
+	switch changed := tx.byKey[tx.changed]; {
+	case err != nil, tx.reread != nil: // the rival is a caller that this one has just waited for
+	case changed.isLikely: // there may be no rival
+		changed.w.noteMiss()
+	default:
 		err = bucket.Pause(ctx, lost)
 	}
 	if err != nil || took > transactPatience {

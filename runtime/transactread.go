@@ -13,6 +13,7 @@ import (
 	"github.com/typedfold/fold/internal/fold/gate"
 	"github.com/typedfold/fold/internal/kv/bucket"
 	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/store"
 )
 
 // This file has the reads of a transaction. Each becomes the condition of its key's write, or else a check of the
@@ -29,6 +30,8 @@ type txRead struct {
 	// last is the key's last message, which is zero if there is none, and during is when it was read.
 	last   kv.Entry
 	during bucket.Span
+	// isLikely is true if last is the fold's row instead.
+	isLikely bool
 	// kept is nil unless the bucket has evicted the row.
 	kept *keptRow
 	// own and wasBehind describe the fold after a read that has found no message.
@@ -49,7 +52,18 @@ func (r *txRead) entry() *kv.Entry {
 	return &r.last
 }
 
-// readForTransaction reads a key as Mutate does.
+// beginRead is readForTransaction for a first attempt, which takes the fold's row if it can.
+func (w *writer) beginRead(ctx context.Context, key string) (*txRead, error) {
+	log := w.bucketLog()
+	row, ok := w.likelyRow(ctx, key)
+	if !ok {
+		return w.readForTransaction(ctx, key)
+	}
+	r := &txRead{w: w, key: key, log: log, last: row, isLikely: true}
+	return r, w.checkRead(ctx, key, store.Record{Version: row.Version}, row.Version)
+}
+
+// readForTransaction reads a key from the bucket, as Mutate does.
 func (w *writer) readForTransaction(ctx context.Context, key string) (_ *txRead, err error) {
 	r := &txRead{w: w, key: key, log: w.bucketLog()}
 	began, own := time.Now(), w.ownRow(key) // read first, so that a healthy bucket has nothing older
@@ -137,7 +151,11 @@ func (tx *transaction) read(ctx context.Context, w *writer, key string) (r *txRe
 	}
 	tx.turns.Join(w.turns, key)
 	if r = tx.early[key]; r == nil {
-		if r, err = w.readForTransaction(ctx, key); err != nil {
+		read := w.beginRead
+		if tx.isRepeated {
+			read = w.readForTransaction
+		}
+		if r, err = read(ctx, key); err != nil {
 			err = classified(err)
 			tx.failure = cmp.Or(tx.failure, err)
 			return nil, err
@@ -289,7 +307,7 @@ func (tx *transaction) confirm(ctx context.Context) error {
 	current := make([]kv.Entry, len(tx.reads))
 	err := eachRead(ctx, len(tx.reads), func(ctx context.Context, i int) (err error) {
 		r := tx.reads[i]
-		if len(tx.reads) == 1 {
+		if len(tx.reads) == 1 && !r.isLikely {
 			current[i], err = bucket.ConfirmEntry(ctx, r.w.bucket, r.key, r.last, r.during)
 		} else {
 			current[i], err = bucket.CurrentEntry(ctx, r.w.bucket, r.key)

@@ -140,6 +140,24 @@ func (f *Follower) Status() Status {
 	return s
 }
 
+// freshFor is how long an applied update stands for a sign that the watch is alive.
+const freshFor = time.Second
+
+// FreshAfter returns the revision after which the rows have come from the open watch. The log may have been rewound
+// before that watch, and may have other values at earlier revisions. ok is false unless the watch is of the bucket
+// itself, has caught up, and has just delivered.
+func (f *Follower) FreshAfter() (revision uint64, ok bool) {
+	f.published.mu.Lock()
+	defer f.published.mu.Unlock()
+	s := &f.published.status
+	isFollowing := s.Phase == machine.PhaseWatching && s.watch != nil && s.WatchErr == nil && s.Err == nil
+	if !isFollowing || s.watch.info.Mirror {
+		return 0, false
+	}
+	hasCaughtUp := s.Hydrated && !s.CatchingUp && s.logs.Rows == s.logs.Bucket
+	return s.watch.asked, hasCaughtUp && time.Since(s.LastApply) < freshFor
+}
+
 // updateStatus completes the loop's draft with the machine's state, and publishes it.
 func (f *Follower) updateStatus() {
 	f.updateStartAudit()

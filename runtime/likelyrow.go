@@ -1,0 +1,48 @@
+package fold
+
+import (
+	"context"
+	"sync/atomic"
+
+	"github.com/typedfold/fold/internal/follow/kept"
+	"github.com/typedfold/fold/runtime/kv"
+)
+
+// This file spares Mutate and GetIn their first request, by giving them the fold's row. The condition of the write
+// exposes a stale row, and a lost bucket too. The caller then reads the bucket, where lostbucket.go checks the result.
+
+// readsAfterMiss is how many calls read the bucket after one has got a stale row. A miss costs a refused write, so a
+// table that several nodes write at once must make few attempts.
+const readsAfterMiss = 64
+
+// missCount counts the calls that are still to read the bucket.
+type missCount struct{ left atomic.Int32 }
+
+// likelyRow returns the fold's row if the bucket probably has the same, and has no other value at that revision. A
+// caller that finds the row stale calls noteMiss.
+func (w *writer) likelyRow(ctx context.Context, key string) (_ kv.Entry, ok bool) {
+	f, v := w.fold(), w.views[w.desc]
+	if f == nil || v == nil || w.session() != nil || f.ownCallOf(ctx) != nil {
+		return kv.Entry{}, false
+	}
+	if misses := &v.t.misses.left; misses.Load() > 0 {
+		misses.Add(-1)
+		return kv.Entry{}, false
+	}
+	after, isFresh := f.follower.FreshAfter()
+	if !isFresh || hasKeptRows(f) {
+		return kv.Entry{}, false
+	}
+
+	s, err := v.t.live()
+	if err != nil {
+		return kv.Entry{}, false
+	}
+	row, err := kept.Read(s, key, 0)
+	if err != nil || row == nil || row.Revision <= after || row.TTL != 0 { // a store lacks a row's exact deadline
+		return kv.Entry{}, false
+	}
+	return kv.Entry{Update: row.Update()}, true
+}
+
+func (w *writer) noteMiss() { w.views[w.desc].t.misses.left.Store(readsAfterMiss) }

@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
 	"go.etcd.io/etcd/client/v3/concurrency"
 
 	tunnelsv1 "github.com/typedfold/fold/examples/routes/gen/tunnels/v1"
@@ -36,12 +38,25 @@ func (s server) locker(bucket string) (lock func(name string, work func()), clos
 	}, n.close
 }
 
+// bareLockTime returns the time of the least lock that nats.go allows: a create, and a delete at that revision.
+func bareLockTime(s server) float64 {
+	js := rig.Must(jetstream.New(rig.Must(nats.Connect(s.URL))))
+	defer js.Conn().Close()
+	locks := rig.Must(js.CreateKeyValue(ctx, jetstream.KeyValueConfig{Bucket: unique("bare")}))
+	return medianTime(func(r *tunnelsv1.Rule) {
+		revision := rig.Must(locks.Create(ctx, r.Host, nil))
+		rig.Check(locks.Delete(ctx, r.Host, jetstream.LastRevision(revision)))
+	}, time.Second)
+}
+
 // locks measures Lock beside etcd's Mutex.
 func locks() {
 	const rivals = 4
 	var times, rates, turns, shares pair
+	var bare []float64
 	servers := startBoth()
 	for range *rounds {
+		bare = append(bare, bareLockTime(servers[0]))
 		bucket := unique("locks")
 		for side, s := range servers {
 			var clients [rivals]func(string, func())
@@ -62,6 +77,7 @@ func locks() {
 		}
 	}
 	times.note("Locks with new names: time of one, ms")
+	table.Add("The same with bare nats.go, which neither syncs nor renews", "fold", bare...)
 	rates.note("Locks with new names: number a second, 32 callers")
 	turns.note("One lock, 4 nodes that each work for 1 ms: number a second")
 	shares.note("The same: share of the node with the fewest turns, %")

@@ -39,7 +39,7 @@ func wantDuplicate(t *testing.T, what string, err error) {
 	}
 }
 
-func wantHolder(t *testing.T, db *fold.DB[indexed.TestTables], cert, want string) {
+func wantRowWith(t *testing.T, db *fold.DB[indexed.TestTables], cert, want string) {
 	t.Helper()
 	row, _, err := db.Tables.Host.GetByCert(t.Context(), []byte(cert))
 	if got := row.Value.GetName(); got != want || err != nil {
@@ -74,9 +74,9 @@ func TestEachWriteRefusesADuplicate(t *testing.T) {
 			t.Errorf("%s: the error %q names the value or its row", what, text)
 		}
 	}
-	wantHolder(t, db, "swordfish", "first")
-	wantHolder(t, db, "own", "b")
-	wantHolder(t, db, "other", "")
+	wantRowWith(t, db, "swordfish", "first")
+	wantRowWith(t, db, "own", "b")
+	wantRowWith(t, db, "other", "")
 }
 
 func TestAUniqueValueCanMove(t *testing.T) {
@@ -90,11 +90,11 @@ func TestAUniqueValueCanMove(t *testing.T) {
 	hosts.PutIn(swap, hostWith("a", "2"))
 	hosts.PutIn(swap, hostWith("b", "1"))
 	testkit.Must(t, swap.Commit(ctx))
-	wantHolder(t, db, "1", "b")
+	wantRowWith(t, db, "1", "b")
 
 	testkit.Must(t, hosts.Delete(ctx, hostKey("b")))
 	testkit.Value(hosts.Put(ctx, hostWith("c", "1")))
-	wantHolder(t, db, "1", "c")
+	wantRowWith(t, db, "1", "c")
 }
 
 func TestAnExistingDuplicateStaysEditable(t *testing.T) {

@@ -210,18 +210,18 @@ func TestConfirmOfARunningNodeLetsTheOthersTakeItsRows(t *testing.T) {
 func TestRecoverReleasesANodeThatWaitsOnARecreatedBucket(t *testing.T) {
 	f := newLossFleet(t, natskv.BucketConfig{}, natstest.Options{})
 	f.set("old", "a.1", "a.2")
-	holder := f.add("holder", "")
+	survivor := f.add("survivor", "")
 	f.recreate()
 	testkit.Eventually(t, "the node answers that it holds the rows", f.isHeld)
 	n := f.addWaiting("holds the rows of the earlier one")
 
-	holdsAll(t, f.expect(t, cli.ExitOK, append(n.command(t, "fold recover", holder.dir), "--yes")...), "Recovered")
+	holdsAll(t, f.expect(t, cli.ExitOK, append(n.command(t, "fold recover", survivor.dir), "--yes")...), "Recovered")
 	f.wantReleased(n)
 }
 
 // isHeld reports whether a running node answers that it has the rows of an earlier bucket.
 func (f *lossFleet) isHeld() bool {
-	return heal.CheckNoHolder(testkit.Context(f.t), f.js, "test", heal.Domains{}, 0) != nil
+	return heal.CheckNoSurvivor(testkit.Context(f.t), f.js, "test", heal.Domains{}, 0) != nil
 }
 
 func TestAStragglerHoldsNoNewNodeBackAfterARecovery(t *testing.T) {
@@ -233,10 +233,10 @@ func TestAStragglerHoldsNoNewNodeBackAfterARecovery(t *testing.T) {
 
 	// This stands for a node that has not obeyed the permit, and still holds the rows of the earlier bucket.
 	nc := nodetest.Connect(t, f.srv)
-	testkit.Value(nc.Subscribe(natsperm.HolderAsk("test"), func(m *nats.Msg) { _ = m.Respond(nil) }))
+	testkit.Value(nc.Subscribe(natsperm.SurvivorAsk("test"), func(m *nats.Msg) { _ = m.Respond(nil) }))
 	testkit.Must(t, nc.Flush())
 	if !f.isHeld() {
-		t.Fatal("no node answers as a holder, want the straggler")
+		t.Fatal("no node answers as a survivor, want the straggler")
 	}
 	f.wantRows(f.add("new", ""))
 }

@@ -96,7 +96,7 @@ func explainRefusal(ops []gate.Op, label func(key string) string, outcome string
 	key, err := refusals[0].Key, refusals[0].Err
 	if duplicate, ok := errors.AsType[*gate.DuplicateError](err); ok {
 		err = fmt.Errorf("%w: %s has the same value in the unique index %s",
-			gate.ErrDuplicate, label(gate.HolderOf(duplicate)), duplicate.Index)
+			gate.ErrDuplicate, label(gate.RivalOf(duplicate)), duplicate.Index)
 	}
 	switch {
 	case !errors.Is(err, gate.ErrDuplicate):
@@ -143,8 +143,8 @@ func (r *askedRows) Rivals(ctx context.Context, q *gate.Query) ([]gate.Rival, er
 	asking.Wait()
 
 	if standing.IsLost {
-		ofHolder, _ := r.nodes.peers(r.nodes.bucket.Name(), 0).Rivals(ctx, 0, q)
-		answer.Rivals = append(answer.Rivals, ofHolder.Rivals...)
+		ofSurvivor, _ := r.nodes.peers(r.nodes.bucket.Name(), 0).Rivals(ctx, 0, q)
+		answer.Rivals = append(answer.Rivals, ofSurvivor.Rivals...)
 	}
 	if isAnswered || r.hasListed {
 		return answer.Rivals, nil

@@ -402,9 +402,9 @@ func TestRecoverNeedsOnlyTheRolesThatItNames(t *testing.T) {
 	f.wantRows(n)
 }
 
-func TestBucketCheckReportsTheHolderOfAnEarlierBucket(t *testing.T) {
+func TestBucketCheckReportsTheSurvivorOfAnEarlierBucket(t *testing.T) {
 	f := ordinaryFleet(t)
-	holder := f.add("holder", "")
+	survivor := f.add("survivor", "")
 	f.expect(t, cli.ExitOK, "bucket", "check", "test")
 
 	f.recreate()
@@ -416,6 +416,6 @@ func TestBucketCheckReportsTheHolderOfAnEarlierBucket(t *testing.T) {
 	})
 	holdsAll(t, f.expect(t, cli.ExitFailed, "bucket", "check", "test"), "re-created", "fold recover")
 
-	f.recover(holder.dir, recovery.Recovered)
+	f.recover(survivor.dir, recovery.Recovered)
 	f.expect(t, cli.ExitOK, "bucket", "check", "test")
 }

@@ -89,12 +89,12 @@ func TestServersThatSplitABatchAfterADowngrade(t *testing.T) {
 			return testkit.Value(natskv.Open(ctx, js, "b", natskv.BucketConfig{Replicas: 1}))
 		}
 		open(servers[0])
-		holder := testkit.Value(servers.Leader("KV_b"))
-		b := open(servers[(slices.Index(servers, holder)+1)%len(servers)])
+		leader := testkit.Value(servers.Leader("KV_b"))
+		b := open(servers[(slices.Index(servers, leader)+1)%len(servers)])
 		if _, err := b.WriteBatch(ctx, sized(400, 400, 400)); err == nil || errors.Is(err, kv.ErrOutcomeUnknown) {
 			t.Fatalf("before the downgrade: %v", err)
 		}
-		testkit.Must(t, holder.Restart(natstest.V2153))
+		testkit.Must(t, leader.Restart(natstest.V2153))
 		testkit.Must(t, servers.Wait())
 		testkit.Value(servers.Leader("KV_b"))
 		if _, err := b.WriteBatch(ctx, sized(400, 400, 400)); !errors.Is(err, kv.ErrOutcomeUnknown) {

@@ -315,7 +315,7 @@ func (c *claimant) claimWanted(ctx context.Context) (*bucket.Claims, error) {
 	if err != nil {
 		return nil, c.failCheck(first, err)
 	}
-	if err := c.findHolders(ctx, attempt); err != nil {
+	if err := c.findDuplicates(ctx, attempt); err != nil {
 		return nil, c.failCheck(first, err)
 	}
 	if err := c.checkUnique(ctx, c.own); err != nil {

@@ -139,10 +139,10 @@ type admission struct {
 	// values has the unique values of all operations, and takers counts the operations with each.
 	values []uniqueValue
 	takers map[string]int
-	// queries has one element for each table. twins and holders have its results, by a key and by a tuple.
-	queries        []*Query
-	twins, holders map[string][]Rival
-	sawExpired     bool
+	// queries has one element for each table. twins and duplicates have its results, by a key and by a tuple.
+	queries           []*Query
+	twins, duplicates map[string][]Rival
+	sawExpired        bool
 }
 
 func (a *admission) refuse(i int, err error) error {

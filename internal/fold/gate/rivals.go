@@ -15,8 +15,8 @@ import (
 // This file finds the rivals of a write: the rows that have one of its unique values, and those whose key is another
 // spelling of its host, path or range.
 
-// maxHolders limits the rivals for one unique value.
-const maxHolders = 16
+// maxDuplicates limits the rivals for one unique value.
+const maxDuplicates = 16
 
 // Query asks for the rivals of some operations on one table. A command sends it to a node in JSON.
 type Query struct {
@@ -26,7 +26,7 @@ type Query struct {
 	Tuples [][]byte `json:"tuples,omitempty"`
 	// Spelled has the operations whose twins are wanted.
 	Spelled []Spelled `json:"spelled,omitempty"`
-	// IsRewritten, if not nil, is true for the keys that don't count as holders of a value.
+	// IsRewritten, if not nil, is true for the keys that don't count as rivals for a value.
 	IsRewritten func(key string) bool `json:"-"`
 
 	twins *index.Twins // nil if the table can't have any
@@ -72,8 +72,8 @@ type Answer struct {
 // gets no twins, so that existing twins stay editable.
 func (q *Query) InStore(ctx context.Context, g store.Getter, row func(key string) Served) (all []Rival, _ error) {
 	for _, tuple := range q.Tuples {
-		limit := len(all) + maxHolders
-		err := q.Indexes.Holders(ctx, g, string(tuple), func(key string) bool {
+		limit := len(all) + maxDuplicates
+		err := q.Indexes.EachKeyWith(ctx, g, string(tuple), func(key string) bool {
 			if q.IsRewritten == nil || !q.IsRewritten(key) {
 				all = append(all, Rival{Key: key, Tuple: tuple, Served: row(key)})
 			}
@@ -212,9 +212,9 @@ func (a *admission) isRewritten(key string) bool {
 	return is || (a.isOpen != nil && a.isOpen(key))
 }
 
-// findRivals fills twins and holders.
+// findRivals fills twins and duplicates.
 func (a *admission) findRivals(ctx context.Context) error {
-	a.twins, a.holders = nil, nil
+	a.twins, a.duplicates = nil, nil
 	for _, q := range a.queries {
 		if a.Rows == nil || len(q.Tuples)+len(q.Spelled) == 0 {
 			continue
@@ -233,11 +233,11 @@ func (a *admission) findRivals(ctx context.Context) error {
 
 func (a *admission) addRival(r Rival) {
 	if a.twins == nil {
-		a.twins, a.holders = map[string][]Rival{}, map[string][]Rival{}
+		a.twins, a.duplicates = map[string][]Rival{}, map[string][]Rival{}
 	}
 	if r.TwinOf != "" {
 		a.twins[r.TwinOf] = append(a.twins[r.TwinOf], r)
 	} else if !a.isRewritten(r.Key) {
-		a.holders[string(r.Tuple)] = append(a.holders[string(r.Tuple)], r)
+		a.duplicates[string(r.Tuple)] = append(a.duplicates[string(r.Tuple)], r)
 	}
 }

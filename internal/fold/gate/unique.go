@@ -22,8 +22,8 @@ var ErrDuplicate = errors.New("duplicate")
 // tenant's.
 type DuplicateError struct {
 	Index string
-	// holder is not exported, so that no logger prints it.
-	holder string
+	// rival is not exported, so that no logger prints it.
+	rival string
 }
 
 func (e *DuplicateError) Error() string {
@@ -37,8 +37,8 @@ func (*DuplicateError) Hint() string {
 	return "choose another value; to move one between rows, write both rows in one batch or plan"
 }
 
-// HolderOf returns the key of the other row, for a caller who may read it.
-func HolderOf(e *DuplicateError) string { return e.holder }
+// RivalOf returns the key of the other row, for a caller who may read it.
+func RivalOf(e *DuplicateError) string { return e.rival }
 
 // uniqueValue is one value that an operation gives its row.
 type uniqueValue struct {
@@ -93,21 +93,21 @@ func (a *admission) claim() Pass {
 	return Pass{claim: a.Rows.Claim(all), rows: a.Rows}
 }
 
-// checkUnique needs holders. own may be nil.
+// checkUnique needs duplicates. own may be nil.
 func (a *admission) checkUnique(ctx context.Context, own *claims.Write) error {
 	for i := range a.values {
 		v := &a.values[i]
 		if !v.isChecked {
 			continue
 		}
-		holder, err := a.holderOf(ctx, v, own)
+		rival, err := a.duplicateOf(ctx, v, own)
 		switch {
 		case errors.Is(err, kv.ErrConflict):
 			return a.refuse(v.at, err)
 		case err != nil:
 			return a.failCheck(v, err)
-		case holder != nil:
-			return a.refuse(v.at, &DuplicateError{Index: v.Index, holder: holder.Key})
+		case rival != nil:
+			return a.refuse(v.at, &DuplicateError{Index: v.Index, rival: rival.Key})
 		}
 	}
 	if a.sawExpired { // or a lookup on this node would find two rows
@@ -120,9 +120,9 @@ func (a *admission) failCheck(v *uniqueValue, err error) error {
 	return a.refuse(v.at, bucket.NotWritten(fmt.Errorf("check the unique index %s: %w", v.Index, err)))
 }
 
-// holderOf returns another row that has the value, if that is new to its own row. Otherwise it returns nil.
-func (a *admission) holderOf(ctx context.Context, v *uniqueValue, own *claims.Write) (*Rival, error) {
-	rivals := slices.Clone(a.holders[v.Tuple])
+// duplicateOf returns another row that has the value, if that is new to its own row. Otherwise it returns nil.
+func (a *admission) duplicateOf(ctx context.Context, v *uniqueValue, own *claims.Write) (*Rival, error) {
+	rivals := slices.Clone(a.duplicates[v.Tuple])
 	if own != nil {
 		claimed, err := own.Rivals(ctx, a.claimOf(v), a.isRewritten)
 		if err != nil {
@@ -144,11 +144,11 @@ func (a *admission) holderOf(ctx context.Context, v *uniqueValue, own *claims.Wr
 		isTaker := func(other uniqueValue) bool { return other.Tuple == v.Tuple && other.at != v.at }
 		return &Rival{Key: a.ops[a.values[slices.IndexFunc(a.values, isTaker)].at].Key}, nil
 	}
-	return a.firstHolder(ctx, op.Indexes, v.Tuple, rivals)
+	return a.firstDuplicate(ctx, op.Indexes, v.Tuple, rivals)
 }
 
-// firstHolder returns the first of some rivals that still has a value, or nil.
-func (a *admission) firstHolder(ctx context.Context, x *index.Table, tuple string, rivals []Rival) (*Rival, error) {
+// firstDuplicate returns the first of some rivals that still has a value, or nil.
+func (a *admission) firstDuplicate(ctx context.Context, x *index.Table, tuple string, rivals []Rival) (*Rival, error) {
 	for i, rival := range rivals {
 		if rival.isConfirmed {
 			return &rivals[i], nil

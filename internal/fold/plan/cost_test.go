@@ -58,7 +58,7 @@ func withCert(domain, cert string) []*routesv1.Route {
 	return []*routesv1.Route{{Tenant: "acme", Domain: domain, Cert: []byte(cert)}}
 }
 
-// uniqueWorld has a node and another writer. The row "holder" has the value "taken".
+// uniqueWorld has a node and another writer. The row "rival" has the value "taken".
 type uniqueWorld struct {
 	t     *testing.T
 	log   *kvtest.Log
@@ -74,7 +74,7 @@ func withUniqueWorld(t *testing.T, test func(uniqueWorld)) {
 			c.Buckets = func(string, fold.BucketConfig, bool) (kv.Bucket, error) { return w.log, nil }
 		}
 		w.node = foldtest.Start(t, routesv1fold.Edge, sameBucket).Tables.Route
-		testkit.Value(w.node.Put(t.Context(), withCert("holder", "taken")[0]))
+		testkit.Value(w.node.Put(t.Context(), withCert("rival", "taken")[0]))
 		test(w)
 	})
 }
@@ -102,7 +102,7 @@ func TestANodeChecksUniqueValuesWithoutAListing(t *testing.T) {
 		w.wantPlan("free", nil, false)
 		w.wantPlan("taken", fold.ErrDuplicate, false)
 
-		testkit.Value(w.other.Put(w.t.Context(), withCert("holder", "just taken")[0]))
+		testkit.Value(w.other.Put(w.t.Context(), withCert("rival", "just taken")[0]))
 		w.wantPlan("just taken", fold.ErrDuplicate, false)
 		w.wantPlan("taken", nil, false)
 	})
@@ -119,7 +119,7 @@ func TestANodeThatIsBehindListsTheUniqueValues(t *testing.T) {
 func TestANodeListsTheUniqueValuesOfARestoredBucket(t *testing.T) {
 	withUniqueWorld(t, func(w uniqueWorld) {
 		backup := w.log.Bounds().Last
-		testkit.Must(w.t, w.node.Delete(w.t.Context(), routesv1fold.RouteKey{Tenant: "acme", Domain: "holder"}))
+		testkit.Must(w.t, w.node.Delete(w.t.Context(), routesv1fold.RouteKey{Tenant: "acme", Domain: "rival"}))
 		w.deafen()
 		w.log.Rewind(backup)
 		w.wantPlan("taken", fold.ErrDuplicate, true)

@@ -142,9 +142,9 @@ func (m *Memo) NewListing(x *index.Table, of *schema.Table) *Listing {
 	return &Listing{memo: m, indexes: x, table: of, turn: newTurn()}
 }
 
-// Holders returns, by tuple, at least the keys that have got one of them after a revision and up to head, and still
+// KeysWith returns, by tuple, at least the keys that have got one of them after a revision and up to head, and still
 // had it then. It lists only what it has not listed before. If isLimited is true, it may return ErrTooMany.
-func (l *Listing) Holders(
+func (l *Listing) KeysWith(
 	ctx context.Context, after uint64, head kv.LogInfo, tuples [][]byte, isLimited bool,
 ) (map[string][]string, error) {
 	if after >= head.Last && !l.isSet.Load() {
@@ -163,13 +163,13 @@ func (l *Listing) Holders(
 		return nil, err
 	}
 
-	holders := make(map[string][]string)
+	found := make(map[string][]string)
 	for _, tuple := range tuples {
 		if keys := l.keys[string(tuple)]; len(keys) > 0 {
-			holders[string(tuple)] = slices.Clone(keys)
+			found[string(tuple)] = slices.Clone(keys)
 		}
 	}
-	return holders, nil
+	return found, nil
 }
 
 func (l *Listing) cover(ctx context.Context, after uint64, head kv.LogInfo, isLimited bool) error {

@@ -27,7 +27,7 @@ func TestFormatOfTheMissedRecord(t *testing.T) {
 
 	ops := []store.Op{{Key: []byte("M.missed"), Value: []byte(released)}}
 	facts := layout.Facts{Log: kv.LogIdentity{CreatedUnixNano: 150}, Loading: true}
-	got, err := ReadRecord(apply(t, holderOf(t, 1, "k"), store.Batch{Ops: ops}), facts)
+	got, err := ReadRecord(apply(t, supplierOf(t, 1, "k"), store.Batch{Ops: ops}), facts)
 	testkit.Must(t, err)
 	checkEqual(t, "the released record", got, record)
 }
@@ -63,7 +63,7 @@ func TestFormatOfPages(t *testing.T) {
 		"\x01d" + "\x02\x00\x00" + "\x0d\x38" + revision + "\x06\x06bad" + "\x0e\x28" + revision + "\x05\x05good" +
 		"\x27" + `{"settled":"6","cursor":"7","last":"d"}`
 	q = PageQuestion{Question: Question{Old: everyRow}, Values: everyRow, ValuesAfter: 2, Bytes: 60}
-	sent := testkit.Value(variedHolder(t).Page(t.Context(), &q, Page{Settled: 6, Cursor: 7}))
+	sent := testkit.Value(variedSupplier(t).Page(t.Context(), &q, Page{Settled: 6, Cursor: 7}))
 	testkit.Released(t, "a page", sent, released)
 
 	page, err := ParsePage([]byte(released))

@@ -15,8 +15,8 @@ import (
 	"github.com/typedfold/fold/runtime/store/pebblestore"
 )
 
-// holderOf returns a holder whose keys have the revisions 1, 2 and so on, each written at that nanosecond.
-func holderOf(t *testing.T, valueBytes int, keys ...string) Holder {
+// supplierOf returns a supplier whose keys have the revisions 1, 2 and so on, each written at that nanosecond.
+func supplierOf(t *testing.T, valueBytes int, keys ...string) Supplier {
 	s := testkit.Value(pebblestore.Open(t.TempDir(), pebblestore.Options{BallastBytes: -1}))
 	t.Cleanup(func() { testkit.Must(t, s.Close()) })
 
@@ -28,18 +28,18 @@ func holderOf(t *testing.T, valueBytes int, keys ...string) Holder {
 		})
 	}
 	testkit.Must(t, s.Apply(t.Context(), &batch, kv.CursorAt(uint64(len(keys)))))
-	return Holder{Rows: s, Keeps: func(key string) bool { return !strings.HasPrefix(key, "lock.") }}
+	return Supplier{Rows: s, Keeps: func(key string) bool { return !strings.HasPrefix(key, "lock.") }}
 }
 
-// find asks the first holder that a question is for. It returns the keys found, and the number of questions.
-func find(t *testing.T, s Search, holders ...Holder) (keys []string, questions int, err error) {
+// find asks the first supplier that a question is for. It returns the keys found, and the number of questions.
+func find(t *testing.T, s Search, suppliers ...Supplier) (keys []string, questions int, err error) {
 	ask := func(ctx context.Context, q *Question) (Answer, error) {
 		questions++
-		i := slices.IndexFunc(holders, func(h Holder) bool { return q.IsFor(h.Scope) })
+		i := slices.IndexFunc(suppliers, func(from Supplier) bool { return q.IsFor(from.Scope) })
 		if i < 0 {
 			return Answer{}, ErrNoAnswer
 		}
-		return holders[i].Answer(ctx, q)
+		return suppliers[i].Answer(ctx, q)
 	}
 	err = s.Run(t.Context(), ask, func(a Answer) {
 		for _, row := range a.Rows {
@@ -50,7 +50,7 @@ func find(t *testing.T, s Search, holders ...Holder) (keys []string, questions i
 }
 
 func TestSearchFindsOnlyOldRowsThatAreKept(t *testing.T) {
-	h := holderOf(t, 1, "b.1", "a.1", "lock.1", "ab.1", "a.2")
+	from := supplierOf(t, 1, "b.1", "a.1", "lock.1", "ab.1", "a.2")
 	for _, c := range []struct {
 		search Search
 		want   string
@@ -61,7 +61,7 @@ func TestSearchFindsOnlyOldRowsThatAreKept(t *testing.T) {
 		{Search{Old: Old{UpTo: 4}, Keys: []string{"b.1", "a.2", "absent", "lock.1", "b.1"}}, "b.1"},
 		{Search{Prefixes: []string{""}}, ""},
 	} {
-		if keys, _, err := find(t, c.search, h); strings.Join(keys, " ") != c.want || err != nil {
+		if keys, _, err := find(t, c.search, from); strings.Join(keys, " ") != c.want || err != nil {
 			t.Errorf("%+v finds %q and %v, want %q", c.search, keys, err, c.want)
 		}
 	}
@@ -72,9 +72,9 @@ func TestPagesHaveEachRowOnce(t *testing.T) {
 	for i := range 4000 {
 		keys = append(keys, fmt.Sprintf("row.%04d", i))
 	}
-	h, all := holderOf(t, 200, keys...), Old{UpTo: 4000}
+	from, all := supplierOf(t, 200, keys...), Old{UpTo: 4000}
 	for _, s := range []Search{{Old: all, Keys: keys}, {Old: all, Prefixes: []string{"row."}}} {
-		got, questions, err := find(t, s, h)
+		got, questions, err := find(t, s, from)
 		if !slices.Equal(got, keys) || questions < 4 || questions > 8 || err != nil {
 			t.Errorf("got %d keys in %d pages and %v, want all %d in 4 to 8", len(got), questions, err, len(keys))
 		}
@@ -82,7 +82,7 @@ func TestPagesHaveEachRowOnce(t *testing.T) {
 }
 
 func TestEachScopeAnswersForItsOwnKeys(t *testing.T) {
-	a, b := holderOf(t, 1, "a.1", "a.2"), holderOf(t, 1, "b.1")
+	a, b := supplierOf(t, 1, "a.1", "a.2"), supplierOf(t, 1, "b.1")
 	a.Scope, b.Scope = testkit.Value(kv.Prefixes("a.")), testkit.Value(kv.Prefixes("b."))
 
 	keys, _, err := find(t, Search{Old: Old{UpTo: 9}, Keys: []string{"b.1", "a.2", "a.1"}}, a, b)

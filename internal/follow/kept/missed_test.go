@@ -32,10 +32,10 @@ func metaOp(name, value string) store.Op {
 	return store.Op{Key: store.MetaKey(name), Value: []byte(value)}
 }
 
-// apply commits a batch to the store of a holder from holderOf, and returns that store.
-func apply(t *testing.T, h Holder, batch store.Batch) store.Store {
+// apply commits a batch to the store of a supplier from supplierOf, and returns that store.
+func apply(t *testing.T, from Supplier, batch store.Batch) store.Store {
 	t.Helper()
-	s := h.Rows.(store.Store)
+	s := from.Rows.(store.Store)
 	testkit.Must(t, s.Apply(t.Context(), &batch, s.Cursor()))
 	return s
 }
@@ -243,12 +243,12 @@ func TestReadRecord(t *testing.T) {
 		"began late":          {facts: layout.Facts{Audit: lostTo(9), LoadDoubt: 6}, want: AtFirstLoad(6).Lose(6, 9)},
 	} {
 		c.facts.Log.CreatedUnixNano = log
-		got, err := ReadRecord(apply(t, holderOf(t, 1, "k"), store.Batch{Ops: c.ops}), c.facts)
+		got, err := ReadRecord(apply(t, supplierOf(t, 1, "k"), store.Batch{Ops: c.ops}), c.facts)
 		testkit.Must(t, err)
 		checkEqual(t, name, got, Record{Log: log, Missed: c.want, Shown: c.shown})
 	}
 
-	s := apply(t, holderOf(t, 1, "k"), store.Batch{Ops: []store.Op{metaOp(layout.MetaMissed, "{")}})
+	s := apply(t, supplierOf(t, 1, "k"), store.Batch{Ops: []store.Op{metaOp(layout.MetaMissed, "{")}})
 	if _, err := ReadRecord(s, layout.Facts{Audit: lostTo(9)}); !errors.Is(err, store.ErrCorrupt) {
 		t.Errorf("a damaged record returns %v, want %v", err, store.ErrCorrupt)
 	}

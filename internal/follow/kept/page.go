@@ -121,12 +121,12 @@ func parseRow(key string, notes, record, lastGood []byte) (row PageRow, err erro
 }
 
 // Page returns a page as it is sent. head has the node's revisions.
-func (h Holder) Page(ctx context.Context, q *PageQuestion, head Page) (_ []byte, err error) {
-	w := &pageWriter{Holder: h, q: q, began: time.Now(), limit: min(q.Bytes, LargestPage)}
-	if w.hasMarks, err = store.HasAny(h.Rows, store.SpaceUnconfirmed); err != nil {
+func (s Supplier) Page(ctx context.Context, q *PageQuestion, head Page) (_ []byte, err error) {
+	w := &pageWriter{Supplier: s, q: q, began: time.Now(), limit: min(q.Bytes, LargestPage)}
+	if w.hasMarks, err = store.HasAny(s.Rows, store.SpaceUnconfirmed); err != nil {
 		return nil, err
 	}
-	if w.hasTTLs, err = store.HasAny(h.Rows, store.SpaceTTL); err != nil {
+	if w.hasTTLs, err = store.HasAny(s.Rows, store.SpaceTTL); err != nil {
 		return nil, err
 	}
 
@@ -140,7 +140,7 @@ func (h Holder) Page(ctx context.Context, q *PageQuestion, head Page) (_ []byte,
 
 // pageWriter is a page in the making.
 type pageWriter struct {
-	Holder
+	Supplier
 	q                 *PageQuestion
 	began             time.Time
 	limit, read       int

@@ -26,25 +26,25 @@ func putOf(key, value string, revision uint64) kv.Update {
 	}
 }
 
-// variedHolder has a plain row a, a row b with a TTL, an unconfirmed row c, and a rejected row d with a good value.
-func variedHolder(t *testing.T) Holder {
-	h := holderOf(t, 0, "lock.1")
+// variedSupplier has a plain row a, a row b with a TTL, an unconfirmed row c, and a rejected row d with a good value.
+func variedSupplier(t *testing.T) Supplier {
+	from := supplierOf(t, 0, "lock.1")
 	a, b, c := putOf("a", "A", 2), putOf("b", "B", 3), putOf("c", "C", 4)
 	good, d := putOf("d", "good", 5), putOf("d", "bad", 6)
 	a.ContentType, b.TTL, d.Rejected = "t", 100, true
-	apply(t, h, store.Batch{Updates: []kv.Update{a, b, c, d}, Ops: []store.Op{
+	apply(t, from, store.Batch{Updates: []kv.Update{a, b, c, d}, Ops: []store.Op{
 		store.TTLOp(&b),
 		{Key: store.AppendKey(nil, store.SpaceUnconfirmed, "c"), Value: []byte{}},
 		layout.AcceptedOp("d", store.AppendRecord(nil, &good)),
 	}})
-	return h
+	return from
 }
 
 // readPages asks until a page is the last one.
-func readPages(t *testing.T, h Holder, q PageQuestion) (rows []PageRow, pages int) {
+func readPages(t *testing.T, from Supplier, q PageQuestion) (rows []PageRow, pages int) {
 	t.Helper()
 	for pages < 1000 {
-		page, err := ParsePage(testkit.Value(h.Page(t.Context(), &q, Page{})))
+		page, err := ParsePage(testkit.Value(from.Page(t.Context(), &q, Page{})))
 		testkit.Must(t, err)
 		rows, pages = append(rows, page.Rows...), pages+1
 		if page.Last == "" {
@@ -81,7 +81,7 @@ func describe(rows []PageRow) string {
 func TestPageHasWhatItsQuestionSelects(t *testing.T) {
 	const a, b, c, d = "a@2=A", "b@3=B ttl 100ns", "c@4=C unconfirmed", "d@6=bad after d@5=good"
 	const bareA, bareB, bareC, bareD = "a@2= bare", "b@3= bare", "c@4= bare unconfirmed", "d@6= bare"
-	h, all := variedHolder(t), Question{Old: everyRow}
+	from, all := variedSupplier(t), Question{Old: everyRow}
 	keys := []string{"d", "absent", "lock.1", "b"}
 	question := func(q Question) PageQuestion { return PageQuestion{Question: q, Values: everyRow} }
 
@@ -106,16 +106,16 @@ func TestPageHasWhatItsQuestionSelects(t *testing.T) {
 	} {
 		for _, size := range []int{0, 1, LargestPage} {
 			tc.q.Bytes = size
-			rows, _ := readPages(t, h, tc.q)
+			rows, _ := readPages(t, from, tc.q)
 			checkEqual(t, fmt.Sprintf("%s, by %d bytes", name, size), describe(rows), strings.Join(tc.want, ", "))
 		}
 	}
 }
 
 func TestRowsThatAwaitTheirMarksAreUnconfirmed(t *testing.T) {
-	h := holderOf(t, 0, "a", "b", "c")
-	h.UnmarkedTo = 2
-	rows, _ := readPages(t, h, PageQuestion{Question: Question{Old: everyRow}, Values: everyRow})
+	from := supplierOf(t, 0, "a", "b", "c")
+	from.UnmarkedTo = 2
+	rows, _ := readPages(t, from, PageQuestion{Question: Question{Old: everyRow}, Values: everyRow})
 	checkEqual(t, "rows", describe(rows), "a@1= unconfirmed, b@2= unconfirmed, c@3=")
 }
 
@@ -124,10 +124,10 @@ func TestPagingReturnsEachRowOnce(t *testing.T) {
 	for i := range 300 { // the store has "row.1.x" before "row.1-x", unlike the order of strings
 		keys = append(keys, fmt.Sprintf("row.%03d.x", i), fmt.Sprintf("row.%03d-x", i))
 	}
-	h := holderOf(t, 100, append([]string{"other", "rows"}, keys...)...)
+	from := supplierOf(t, 100, append([]string{"other", "rows"}, keys...)...)
 
 	for _, q := range []Question{{Old: everyRow, Prefix: "row."}, {Old: everyRow, Keys: keys}} {
-		rows, pages := readPages(t, h, PageQuestion{Question: q, Values: everyRow, Bytes: 1050})
+		rows, pages := readPages(t, from, PageQuestion{Question: q, Values: everyRow, Bytes: 1050})
 		var got []string
 		for _, row := range rows {
 			got = append(got, row.Key)
@@ -140,9 +140,9 @@ func TestPagingReturnsEachRowOnce(t *testing.T) {
 }
 
 func TestAskerCannotRaiseTheLargestPage(t *testing.T) {
-	h := holderOf(t, LargestPage/2, "a", "b", "c")
+	from := supplierOf(t, LargestPage/2, "a", "b", "c")
 	q := PageQuestion{Question: Question{Old: everyRow}, Values: everyRow, Bytes: math.MaxInt}
-	page := testkit.Value(ParsePage(testkit.Value(h.Page(t.Context(), &q, Page{}))))
+	page := testkit.Value(ParsePage(testkit.Value(from.Page(t.Context(), &q, Page{}))))
 	if len(page.Rows) != 2 || page.Last != "b" {
 		t.Errorf("got %d rows up to %q, want 2 up to \"b\"", len(page.Rows), page.Last)
 	}
@@ -154,13 +154,13 @@ func TestPageEndsWhenItsTimeIsUp(t *testing.T) {
 		keys = append(keys, fmt.Sprintf("row.%03d", i))
 	}
 	began := time.Now().Add(-2 * pageTime)
-	w := &pageWriter{Holder: holderOf(t, 0, keys...), q: &PageQuestion{}, began: began, limit: LargestPage}
+	w := &pageWriter{Supplier: supplierOf(t, 0, keys...), q: &PageQuestion{}, began: began, limit: LargestPage}
 	checkEqual(t, "the end of a page without rows", testkit.Value(w.addPrefix(t.Context())), keys[clockEvery-1])
 }
 
 func variedPage(t *testing.T) []byte {
 	q := PageQuestion{Question: Question{Old: everyRow}, Values: everyRow, Bytes: LargestPage}
-	return testkit.Value(variedHolder(t).Page(t.Context(), &q, Page{Settled: 6, Cursor: 6}))
+	return testkit.Value(variedSupplier(t).Page(t.Context(), &q, Page{Settled: 6, Cursor: 6}))
 }
 
 // A page that is cut short must not pass for the last one.
@@ -219,7 +219,7 @@ func TestReadOffer(t *testing.T) {
 			store.Op{Key: store.AppendKey(nil, store.SpaceUnconfirmed, "k"), Value: []byte{}}, Offer{Unconfirmed: true},
 		},
 	} {
-		snap := testkit.Value(apply(t, holderOf(t, 1, "k"), store.Batch{Ops: []store.Op{c.op}}).Snapshot())
+		snap := testkit.Value(apply(t, supplierOf(t, 1, "k"), store.Batch{Ops: []store.Op{c.op}}).Snapshot())
 		got, err := ReadOffer(snap)
 		testkit.Must(t, errors.Join(err, snap.Close()))
 		checkEqual(t, name, got, c.want)

@@ -74,8 +74,8 @@ func (q *Question) IsFor(scope kv.Scope) bool {
 	return err == nil && scope.Covers(asked)
 }
 
-// Holder is a node that answers.
-type Holder struct {
+// Supplier is a node that answers.
+type Supplier struct {
 	Rows  store.Getter
 	Scope kv.Scope
 	// Keeps reports whether the store keeps the evicted row of a key.
@@ -84,9 +84,9 @@ type Holder struct {
 	UnmarkedTo uint64
 }
 
-// Answer returns the first page of rows. q must be for the holder's scope.
-func (h Holder) Answer(ctx context.Context, q *Question) (Answer, error) {
-	p := &page{Holder: h, q: q}
+// Answer returns the first page of rows. q must be for the supplier's scope.
+func (s Supplier) Answer(ctx context.Context, q *Question) (Answer, error) {
+	p := &page{Supplier: s, q: q}
 	if len(q.Keys) > 0 {
 		err := p.addKeys()
 		return p.answer, err
@@ -97,7 +97,7 @@ func (h Holder) Answer(ctx context.Context, q *Question) (Answer, error) {
 
 // page is an answer in the making.
 type page struct {
-	Holder
+	Supplier
 	q           *Question
 	answer      Answer
 	bytes, read int

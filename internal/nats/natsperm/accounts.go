@@ -38,8 +38,8 @@ func (u User) Accounts() (string, error) {
 			nodes.stream(data, FleetReply(bucket)+"*")
 		}
 		if slices.Contains(u.Roles, Reader) {
-			data.stream(nodes, HolderAsk(bucket))
-			nodes.stream(data, HolderReply(bucket)+"*")
+			data.stream(nodes, SurvivorAsk(bucket))
+			nodes.stream(data, SurvivorReply(bucket)+"*")
 		}
 		if slices.Contains(u.Roles, Reader) || slices.Contains(u.Roles, Restorer) {
 			nodes.stream(data, ExportAsk(bucket)+"*")

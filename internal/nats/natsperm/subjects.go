@@ -50,10 +50,10 @@ func subscriptions(bucket string) []Right {
 func ExportAsk(bucket string) string   { return fleetPrefix + bucket + ".export." }
 func ExportReply(bucket string) string { return fleetPrefix + bucket + ".exporting." }
 
-// HolderAsk returns the subject on which a node asks who holds the rows of a lost bucket. HolderReply returns the
+// SurvivorAsk returns the subject on which a node asks who holds the rows of a lost bucket. SurvivorReply returns the
 // prefix of the replies, which one token follows.
-func HolderAsk(bucket string) string   { return fleetPrefix + bucket + ".holders" }
-func HolderReply(bucket string) string { return fleetPrefix + bucket + ".holding." }
+func SurvivorAsk(bucket string) string   { return fleetPrefix + bucket + ".holders" }
+func SurvivorReply(bucket string) string { return fleetPrefix + bucket + ".holding." }
 
 const (
 	Restorer Role = "restorer" // asks for artifacts, and downloads them; a Reader may too
@@ -61,7 +61,7 @@ const (
 )
 
 // healRoles are the roles that may take each part in passing on the rows that only nodes have.
-type healRoles struct{ restore, export, hold, askHolders []Role }
+type healRoles struct{ restore, export, hold, askSurvivors []Role }
 
 // healRolesOf returns them. Unless they are lean, any node may get evicted rows, and one that may write rows may also
 // pass them on, since it decides them anyway.
@@ -71,7 +71,7 @@ func healRolesOf(lean bool) healRoles {
 	}
 	return healRoles{
 		restore: []Role{Reader, Writer, Owner, Restorer, Exporter}, export: []Role{Writer, Owner, Exporter},
-		hold: []Role{Reader, Writer, Owner}, askHolders: []Role{Reader, Writer, Owner},
+		hold: []Role{Reader, Writer, Owner}, askSurvivors: []Role{Reader, Writer, Owner},
 	}
 }
 
@@ -84,8 +84,8 @@ func (r healRoles) rights(bucket string) []Right {
 		{apiPrefix + "STREAM.INFO.KV_" + permit, readers, "Open the permit's bucket"},
 		{apiPrefix + "STREAM.MSG.GET.KV_" + permit, readers, "Read the permit"},
 		{"$KV." + permit + ".>", owner, "Write it"},
-		{HolderAsk(bucket), r.askHolders, "Ask who holds the rows of a lost bucket"},
-		{HolderReply(bucket) + "*", r.hold, "Reply to that"},
+		{SurvivorAsk(bucket), r.askSurvivors, "Ask who holds the rows of a lost bucket"},
+		{SurvivorReply(bucket) + "*", r.hold, "Reply to that"},
 		{ExportAsk(bucket) + "*", both, "Ask for an artifact, or for evicted rows"},
 		{apiPrefix + "STREAM.INFO.KV_" + name, both, "List the artifacts"},
 		{apiPrefix + "STREAM.MSG.GET.KV_" + name, both, "Read the pointer, manifests and leases"},
@@ -105,8 +105,8 @@ func (r healRoles) rights(bucket string) []Right {
 
 func (r healRoles) subscriptions(bucket string) []Right {
 	return []Right{
-		{HolderAsk(bucket), r.hold, "Hear who asks for the rows of a lost bucket"},
-		{HolderReply(bucket) + "*", r.askHolders, "Receive the replies of the nodes that hold its rows"},
+		{SurvivorAsk(bucket), r.hold, "Hear who asks for the rows of a lost bucket"},
+		{SurvivorReply(bucket) + "*", r.askSurvivors, "Receive the replies of the nodes that hold its rows"},
 		{ExportAsk(bucket) + "*", r.export, "Receive requests for an artifact"},
 		{ExportReply(bucket) + "*", r.restore, "Receive the replies"},
 	}

@@ -43,8 +43,8 @@ func TestFormatOfExports(t *testing.T) {
 		{"the header with a part's number", partHeader, "Fold-Part"},
 		{"the groups for offers and pages", offersGroup + " " + pagesGroup, "offers pages-"},
 		{"the header with an asker's log, and a keeper's reply", logHeader + " " + keepsEvicted, "Fold-Log kept"},
-		{"the question for holders", natsperm.HolderAsk("edge"), "_FOLD.edge.holders"},
-		{"a holder's reply subject", natsperm.HolderReply("edge"), "_FOLD.edge.holding."},
+		{"the question for survivors", natsperm.SurvivorAsk("edge"), "_FOLD.edge.holders"},
+		{"a survivor's reply subject", natsperm.SurvivorReply("edge"), "_FOLD.edge.holding."},
 	} {
 		testkit.Released(t, c.format, c.got, c.want)
 	}

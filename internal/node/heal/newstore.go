@@ -21,9 +21,9 @@ import (
 // that holds the rows of an earlier bucket, from a marker, or from a peer that has begun to send some.
 
 const (
-	// holderGrace is how much longer than the roster a holder may take to reply. A tool that listens to all subjects
+	// survivorGrace is how much longer than the roster a survivor may take to reply. A tool that listens to all subjects
 	// keeps the server from saying that there is none, and must not delay every new node by more.
-	holderGrace = 250 * time.Millisecond
+	survivorGrace = 250 * time.Millisecond
 	// slowLink is the round trip above which the link may be why the roster has not answered in time.
 	slowLink = replyTimeout / 8
 	// offerLasts is how long a new store waits for a peer that has made an offer, and then falls silent.
@@ -34,9 +34,9 @@ const (
 
 // survey is what a new store has found out about its bucket.
 type survey struct {
-	// log is the bucket's creation time once the survey has found no holder, and otherwise 0.
+	// log is the bucket's creation time once the survey has found no survivor, and otherwise 0.
 	log int64
-	// heldAt is when a holder last replied.
+	// heldAt is when a survivor last replied.
 	heldAt time.Time
 	// showsEviction is true if a marker or a peer says that the bucket has evicted rows, whatever its settings are.
 	showsEviction bool
@@ -44,7 +44,7 @@ type survey struct {
 	isMarked bool
 }
 
-// surveyBucket asks for holders and reads the markers, unless that has been done for this bucket. It returns why the
+// surveyBucket asks for survivors and reads the markers, unless that has been done for this bucket. It returns why the
 // store must wait.
 func (x *filler) surveyBucket(ctx context.Context) error {
 	log, _ := x.f.Reading()
@@ -68,17 +68,17 @@ func (x *filler) surveyBucket(ctx context.Context) error {
 			r, unread = x.readMarkers(within, log)
 		}
 		if !wasHeld {
-			time.AfterFunc(holderGrace+time.Since(began), stop)
+			time.AfterFunc(survivorGrace+time.Since(began), stop)
 		}
 	}()
-	reply, replied := askHolders(asking, x.JS.Conn(), x.Bucket, x.Domains(), created)
+	reply, replied := askSurvivors(asking, x.JS.Conn(), x.Bucket, x.Domains(), created)
 	<-read
 
 	// A node that takes any new bucket as it is may be the one that refills it.
 	if replied && reply == holdsLost && x.f.KeepsRowsOfLostBucket() {
 		s.heldAt = time.Now()
 	}
-	// A holder may be reconnecting.
+	// A survivor may be reconnecting.
 	isHeld := time.Since(s.heldAt) < aloneAfter && (!replied || reply == holdsLost)
 	if isHeld && !isRecovered(ctx, x.JS, x.Bucket, created) {
 		return &HeldError{Bucket: x.Bucket, Exists: true, flags: x.flags()}

@@ -71,7 +71,7 @@ func PassRowsOn(c Config, p Peering, f *runtime.Fold) {
 		},
 	}
 	n.supplier.start()
-	n.answerAsHolder()
+	n.answerAsSurvivor()
 	n.supplyRows()
 	if p.Asks {
 		n.fill()

@@ -37,9 +37,9 @@ type supplier struct {
 	scope  kv.Scope
 	// kept and dropped are the key patterns of the tables that keep and that drop evicted rows.
 	kept, dropped []string
-	// keeps is kept.Holder.Keeps.
+	// keeps is kept.Supplier.Keeps.
 	keeps func(key string) bool
-	// settle waits until the store has settled a revision. It returns the one that it has, and kept.Holder.UnmarkedTo.
+	// settle waits until the store has settled a revision. It returns the one that it has, and kept.Supplier.UnmarkedTo.
 	settle func(ctx context.Context, revision uint64) (settled, unmarkedTo uint64, _ error)
 	// announced is called for offerQuestion.Announces.
 	announced func()
@@ -170,7 +170,7 @@ func (s *supplier) handle(m *nats.Msg, answer func(*nats.Msg) []byte) {
 }
 
 // read calls use with the store's rows, once those have settled a revision.
-func (s *supplier) read(revision uint64, use func(h kept.Holder, snap store.Snapshot, settled uint64) error) error {
+func (s *supplier) read(revision uint64, use func(from kept.Supplier, snap store.Snapshot, settled uint64) error) error {
 	within, cancel := context.WithTimeout(s.ctx, catchUpWait)
 	defer cancel()
 	settled, unmarkedTo, err := s.settle(within, revision)
@@ -186,8 +186,8 @@ func (s *supplier) read(revision uint64, use func(h kept.Holder, snap store.Snap
 	}
 	facts, err := layout.ReadFacts(snap, snap.Cursor())
 	if err == nil {
-		h := kept.Holder{Rows: snap, Scope: s.scope, Keeps: s.keeps, UnmarkedTo: max(unmarkedTo, facts.UnmarkedTo)}
-		err = use(h, snap, settled)
+		from := kept.Supplier{Rows: snap, Scope: s.scope, Keeps: s.keeps, UnmarkedTo: max(unmarkedTo, facts.UnmarkedTo)}
+		err = use(from, snap, settled)
 	}
 	return errors.Join(err, snap.Close())
 }
@@ -226,7 +226,7 @@ func (s *supplier) offer(m *nats.Msg) []byte {
 	s.mu.Unlock()
 
 	var o kept.Offer
-	err := s.read(q.AsOf, func(kept.Holder, store.Snapshot, uint64) (err error) {
+	err := s.read(q.AsOf, func(kept.Supplier, store.Snapshot, uint64) (err error) {
 		o, err = s.readOffer()
 		return err
 	})
@@ -246,8 +246,8 @@ func (s *supplier) page(m *nats.Msg) (page []byte) {
 	var q kept.PageQuestion
 	err := json.Unmarshal(m.Data, &q)
 	if err == nil {
-		err = s.read(q.AsOf, func(h kept.Holder, snap store.Snapshot, settled uint64) (err error) {
-			page, err = h.Page(s.ctx, &q, kept.Page{Settled: settled, Cursor: snap.Cursor().Revision()})
+		err = s.read(q.AsOf, func(from kept.Supplier, snap store.Snapshot, settled uint64) (err error) {
+			page, err = from.Page(s.ctx, &q, kept.Page{Settled: settled, Cursor: snap.Cursor().Revision()})
 			return err
 		})
 	}
@@ -272,10 +272,10 @@ func (s *supplier) answer(m *nats.Msg) []byte {
 	}
 
 	var answer kept.Answer
-	err := s.read(q.UpTo, func(h kept.Holder, snap store.Snapshot, _ uint64) error {
+	err := s.read(q.UpTo, func(from kept.Supplier, snap store.Snapshot, _ uint64) error {
 		audit, err := layout.PendingAudit(snap)
 		if err == nil {
-			answer, err = h.Answer(s.ctx, &q)
+			answer, err = from.Answer(s.ctx, &q)
 		}
 		answer.Incomplete = layout.Doubt(audit) != 0
 		return err

@@ -28,9 +28,9 @@ type Wanted struct {
 	MayEvict bool
 	// AcceptRoster lets Fix declare the roster complete after a move that was interrupted.
 	AcceptRoster bool
-	// OfHolder is the level of the finding that a running node holds the rows of an earlier bucket of this name. If it
+	// OfSurvivor is the level of the finding that a running node holds the rows of an earlier bucket of this name. If it
 	// is empty, the nodes are not asked.
-	OfHolder Level
+	OfSurvivor Level
 }
 
 // Check reads the bucket, its side buckets and its account, and changes nothing. It returns an error only if it can't
@@ -59,8 +59,8 @@ func (b *Bucket) Check(ctx context.Context, want Wanted) (*Report, error) {
 		r.add(b.valueSizeFindings(info)...)
 		absent = b.checkSides(ctx, r, b.checkMirror(ctx, r, info, want), want)
 		b.checkHandOvers(ctx, r, info, want)
-		if want.OfHolder != "" {
-			r.add(b.holderFindings(ctx, info, want.OfHolder)...)
+		if want.OfSurvivor != "" {
+			r.add(b.survivorFindings(ctx, info, want.OfSurvivor)...)
 		}
 	}
 	if r.Account, err = b.room(ctx, settings, r.Streams); err != nil {

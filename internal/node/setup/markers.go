@@ -17,8 +17,8 @@ import (
 const (
 	markersTopic = "delete_markers"
 
-	// censusTimeout is when a check gives up counting the markers.
-	censusTimeout = 10 * time.Second
+	// tallyTimeout is when a check gives up counting the markers.
+	tallyTimeout = 10 * time.Second
 
 	// notableShare is the share of a bucket's limit from which its markers are reported.
 	notableShare = 0.25
@@ -51,15 +51,15 @@ func (b *Bucket) markerFindings(ctx context.Context, bound *natskv.Bucket, info 
 		return nil
 	}
 
-	sampling, cancel := context.WithTimeout(ctx, censusTimeout)
+	sampling, cancel := context.WithTimeout(ctx, tallyTimeout)
 	defer cancel()
 
-	roomTaken := func(c census) trim.Size {
+	roomTaken := func(c tally) trim.Size {
 		markers := min(uint64(c.markers), info.State.NumSubjects)
 		return roomOf(markers, b.markerSize(sampling, c.example), &info.State)
 	}
-	matters := func(c census) bool { return notable(state, roomTaken(c)) }
-	found, exact, err := takeCensus(sampling, bound.VersionsAfter(sampling, 0), bound.Sampler(info), info, matters)
+	matters := func(c tally) bool { return notable(state, roomTaken(c)) }
+	found, exact, err := takeTally(sampling, bound.VersionsAfter(sampling, 0), bound.Sampler(info), info, matters)
 	if err != nil {
 		hint := b.advice(err)
 		if errors.Is(err, nats.ErrPermissionViolation) {
@@ -131,7 +131,7 @@ func (b *Bucket) markerSize(ctx context.Context, revision uint64) uint64 {
 
 // markersHint says how to be rid of the more common kind of marker.
 // It names fold bucket compact only if that would run.
-func (b *Bucket) markersHint(ctx context.Context, info *jetstream.StreamInfo, found *census) string {
+func (b *Bucket) markersHint(ctx context.Context, info *jetstream.StreamInfo, found *tally) string {
 	err := b.checkObstacles(ctx, info)
 	if obstacle, ok := errors.AsType[*obstacleError](err); ok {
 		return obstacle.Error() + "; " + obstacle.Hint()

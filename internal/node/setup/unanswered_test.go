@@ -130,7 +130,7 @@ func TestACountOfMarkersStartsAgainFromZero(t *testing.T) {
 	})
 }
 
-func TestADeniedCensusNamesTheRoleReader(t *testing.T) {
+func TestADeniedTallyNamesTheRoleReader(t *testing.T) {
 	noConsumers := func(o *server.Options) {
 		deny := &server.Permissions{Publish: &server.SubjectPermission{Deny: []string{"$JS.API.CONSUMER.>"}}}
 		o.Users = []*server.User{{Username: "user", Password: "p", Permissions: deny}}

@@ -28,7 +28,7 @@ const openTime = 3 * slack
 // opening is a call of fold.Open.
 type opening struct {
 	cancel func()
-	// isHeld is true once the node has logged that it waits because of a holder.
+	// isHeld is true once the node has logged that it waits because of a survivor.
 	isHeld atomic.Bool
 	// db and err are set before done is closed.
 	done chan struct{}

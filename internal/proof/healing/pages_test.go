@@ -333,7 +333,7 @@ func TestANodeInAnotherAccountGetsAndHoldsRows(t *testing.T) {
 	testkit.Must(t, first.Close())
 	testkit.Must(t, p.js.DeleteKeyValue(testkit.Context(t), "test"))
 	testkit.Eventually(t, "the node answers that it holds the rows", func() bool {
-		err := heal.CheckNoHolder(testkit.Context(t), p.js, "test", heal.Domains{}, 0)
+		err := heal.CheckNoSurvivor(testkit.Context(t), p.js, "test", heal.Domains{}, 0)
 		return errors.As(err, new(*heal.HeldError))
 	})
 }

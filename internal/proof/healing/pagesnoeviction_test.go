@@ -49,14 +49,14 @@ func (f *plainFleet) putRaw(key, value string) {
 // heldTexts are the cause of a wait on a re-created bucket, and the ways out.
 var heldTexts = []string{"was re-created", "holds the rows of the earlier one", "fold recover", "stop those nodes"}
 
-func TestANewNodeWaitsUntilTheHolderOfAnEarlierBucketStops(t *testing.T) {
-	for name, c := range map[string]struct{ holder, newcomer fold.Option }{
+func TestANewNodeWaitsUntilTheSurvivorOfAnEarlierBucketStops(t *testing.T) {
+	for name, c := range map[string]struct{ survivor, newcomer fold.Option }{
 		"on disk":              {nil, nil},
-		"a holder in memory":   {fold.InMemory(), nil},
+		"a survivor in memory": {fold.InMemory(), nil},
 		"a new node in memory": {nil, fold.InMemory()},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withLastingRows(t, c.holder, func(f *plainFleet, holder *itemDB) {
+			withLastingRows(t, c.survivor, func(f *plainFleet, survivor *itemDB) {
 				f.recreate()
 				dir := f.TempDir()
 				n := f.begin(dir, c.newcomer)
@@ -65,8 +65,8 @@ func TestANewNodeWaitsUntilTheHolderOfAnEarlierBucketStops(t *testing.T) {
 
 				n = f.begin(dir, c.newcomer)
 				n.wantWaiting(heldTexts...)
-				f.wantRows(holder, 3)
-				_ = holder.Close() // it may report the lost bucket
+				f.wantRows(survivor, 3)
+				_ = survivor.Close() // it may report the lost bucket
 				n.wantReleased(0)
 			})
 		})
@@ -74,8 +74,8 @@ func TestANewNodeWaitsUntilTheHolderOfAnEarlierBucketStops(t *testing.T) {
 }
 
 // The recovery of nodes on disk is tested with the command, in cmd/fold.
-func TestANewNodeWaitsUntilTheRowsOfAHolderInMemoryAreWrittenAgain(t *testing.T) {
-	withLastingRows(t, fold.InMemory(), func(f *plainFleet, holder *itemDB) {
+func TestANewNodeWaitsUntilTheRowsOfASurvivorInMemoryAreWrittenAgain(t *testing.T) {
+	withLastingRows(t, fold.InMemory(), func(f *plainFleet, survivor *itemDB) {
 		f.recreate()
 		n := f.begin(f.TempDir())
 		n.wantWaiting(append(heldTexts, "write the rows again")...)
@@ -84,18 +84,18 @@ func TestANewNodeWaitsUntilTheRowsOfAHolderInMemoryAreWrittenAgain(t *testing.T)
 			f.putRaw(key, `{"stamp":"again"}`)
 		}
 		n.wantReleased(3)
-		f.wantRows(holder, 3)
+		f.wantRows(survivor, 3)
 	})
 }
 
 func TestOneWriteToARecreatedBucketReleasesNoNewNode(t *testing.T) {
 	for name, option := range map[string]fold.Option{"on disk": nil, "in memory": fold.InMemory()} {
 		t.Run(name, func(t *testing.T) {
-			withLastingRows(t, option, func(f *plainFleet, holder *itemDB) {
+			withLastingRows(t, option, func(f *plainFleet, survivor *itemDB) {
 				f.recreate()
 				f.putRaw("item.b.0", `{"stamp":"new"}`)
 				f.begin(f.TempDir()).wantWaiting(heldTexts...)
-				f.wantServed(holder, "a", true)
+				f.wantServed(survivor, "a", true)
 			})
 		})
 	}

@@ -100,7 +100,7 @@ func TestRoundTripsOfOpenAndClose(t *testing.T) {
 		joins                 bool
 		first, restart, close int
 	}{
-		// A first start reads the markers and asks for holders, which together take one trip beside the load.
+		// A first start reads the markers and asks for survivors, which together take one trip beside the load.
 		"alone":  {first: 5, restart: 4, close: 1},
 		"joined": {joins: true, first: 6, restart: 4, close: 4},
 	} {

@@ -59,7 +59,7 @@ func TestALateWriteOfAValueIsRefused(t *testing.T) {
 			testkit.Must(w, write(w.Context(), other, row("first", "v")))
 			send()
 			wantDuplicate(w, "the later write", <-result)
-			w.wantHolders("v", "first")
+			w.wantTenants("v", "first")
 		})
 	}
 }
@@ -77,7 +77,7 @@ func TestALateRevertIsRefused(t *testing.T) {
 		testkit.Value(other.Put(ctx, row("first", "v")))
 		send()
 		wantDuplicate(w, "the revert", <-result)
-		w.wantHolders("v", "late", "first")
+		w.wantTenants("v", "late", "first")
 	})
 }
 
@@ -90,7 +90,7 @@ func TestARaceAcrossTheEndOfAnEpoch(t *testing.T) {
 		testkit.Value(other.Put(w.Context(), row("first", "v")))
 		send()
 		wantDuplicate(w, "the write of the earlier epoch", <-result)
-		w.wantHolders("v", "first")
+		w.wantTenants("v", "first")
 	})
 }
 
@@ -105,7 +105,7 @@ func TestAReservationWithoutItsRowIsCancelled(t *testing.T) {
 			testkit.Must(w, errOf(other.Put(ctx, row("first", alias))))
 			send()
 			wantDuplicate(w, "the write that has reserved it", <-result)
-			w.wantHolders(alias, "first")
+			w.wantTenants(alias, "first")
 		})
 	}
 }
@@ -121,7 +121,7 @@ func TestABatchWithAMatchClaimsEachValue(t *testing.T) {
 			testkit.Must(w, b.Commit(ctx))
 			send()
 			wantDuplicate(w, "the later write", <-result)
-			w.wantHolders(alias, "first")
+			w.wantTenants(alias, "first")
 
 			stored, _, err := other.GetRow(ctx, key("first"))
 			if got, _ := other.RevIn(b, key("first")); got != stored.Rev || err != nil {
@@ -142,7 +142,7 @@ func TestAPutDoesNotTakeBackAValueThatHasMoved(t *testing.T) {
 		testkit.Value(other.Put(ctx, row("next", "v")))
 		send()
 		wantDuplicate(w, "the put", <-result)
-		w.wantHolders("v", "late", "next")
+		w.wantTenants("v", "late", "next")
 	})
 }
 
@@ -186,7 +186,7 @@ func TestThePutsOfABusyRowNeedNoCondition(t *testing.T) {
 			w.Errorf("the put has sent %q, want only its row", got)
 		}
 		wantDuplicate(w, "the put of another row", <-taken)
-		w.wantHolders("v", "busy")
+		w.wantTenants("v", "busy")
 	})
 	inWorld(t, "and its value can move", func(w *world) {
 		busy, other, ctx := w.node(), w.node(), w.Context()
@@ -194,7 +194,7 @@ func TestThePutsOfABusyRowNeedNoCondition(t *testing.T) {
 		testkit.Value(other.Put(ctx, row("busy")))
 		testkit.Value(other.Put(ctx, row("next", "v")))
 		wantDuplicate(w, "a put of the busy row", errOf(busy.Put(ctx, row("busy", "v"))))
-		w.wantHolders("v", "busy", "next")
+		w.wantTenants("v", "busy", "next")
 	})
 }
 
@@ -210,7 +210,7 @@ func TestAFreedValueCanBeTakenAtOnce(t *testing.T) {
 			testkit.Must(w, writers[i%3].Delete(ctx, key(tenants[i])))
 			cancel()
 		}
-		w.wantHolders("v", tenants...)
+		w.wantTenants("v", tenants...)
 	})
 }
 
@@ -247,7 +247,7 @@ func TestALostAttemptIsRepeatedInTheNextEpoch(t *testing.T) {
 		result := lose(w, w.node())
 		testkit.Must(w, w.server.DropClients())
 		testkit.Must(w, <-result)
-		w.wantHolders("v", "lost")
+		w.wantTenants("v", "lost")
 	})
 	inWorld(t, "after a rival", func(w *world) {
 		n, other := w.node(), w.node()
@@ -257,7 +257,7 @@ func TestALostAttemptIsRepeatedInTheNextEpoch(t *testing.T) {
 		if err := <-result; !errors.Is(err, fold.ErrOutcomeUnknown) || errors.Is(err, fold.ErrDuplicate) {
 			w.Errorf("got %v, want only an unknown outcome", err)
 		}
-		w.wantHolders("v", "first")
+		w.wantTenants("v", "first")
 	})
 }
 
@@ -270,6 +270,6 @@ func TestARaceThroughAMirror(t *testing.T) {
 		testkit.Value(other.Create(w.Context(), row("first", "v")))
 		send()
 		wantDuplicate(w, "the write at the site", <-result)
-		w.wantHolders("v", "first")
+		w.wantTenants("v", "first")
 	})
 }

@@ -49,7 +49,7 @@ func TestAWriterWithoutTheTableFindsAnOldValue(t *testing.T) {
 			wantDuplicate(w, name, errOf(writer.Put(w.Context(), row("new", "v"))))
 			testkit.Must(w, errOf(writer.Put(w.Context(), row("old", "v"))))
 		}
-		w.wantHolders("v", "old")
+		w.wantTenants("v", "old")
 	}
 	inWorld(t, "by a listing", func(w *world) {
 		w.plant(row("old", "v"))

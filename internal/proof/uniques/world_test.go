@@ -180,8 +180,8 @@ func (w *world) messages() (all []*jetstream.RawStreamMsg) {
 	return all
 }
 
-// wantHolders checks to which tenants a value has belonged, and that no ID was used twice.
-func (w *world) wantHolders(alias string, want ...string) {
+// wantTenants checks to which tenants a value has belonged, and that no ID was used twice.
+func (w *world) wantTenants(alias string, want ...string) {
 	w.Helper()
 	var got []string
 	ids := map[string]bool{}

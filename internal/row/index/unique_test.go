@@ -7,7 +7,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 )
 
-// A batch begins after the lookup has, and the lookup reads the claim between the batch's two writes.
+// A batch begins after the lookup has, and the lookup reads the slot between the batch's two writes.
 func TestALookupSeesNoHalfOfAMove(t *testing.T) {
 	type write struct{ old, now any }
 	take, give := write{old: "first row"}, write{now: "second row"}
@@ -16,12 +16,12 @@ func TestALookupSeesNoHalfOfAMove(t *testing.T) {
 		var held any = "first row"
 		halfway := make(chan any)
 		move := func() {
-			held = replaceHolder(held, batch[0].old, batch[0].now)
+			held = replaceRow(held, batch[0].old, batch[0].now)
 			halfway <- held
-			held = replaceHolder(held, batch[1].old, batch[1].now)
+			held = replaceRow(held, batch[1].old, batch[1].now)
 		}
 		begun := false
-		got := onlyHolder(&gate, func() any {
+		got := onlyRow(&gate, func() any {
 			if begun {
 				return held
 			}

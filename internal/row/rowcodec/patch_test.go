@@ -207,7 +207,7 @@ func TestPatchFollowsElements(t *testing.T) {
 	const a, b, c = `{"name":"a","n":1,"x":1}`, `{"name":"b","n":2,"x":2}`, `{"name":"c","n":3,"x":3}`
 	const added = `{"maxN":0,"n":9,"name":"new","parts":[]}`
 	list := func(parts ...string) string { return `{"parts":[` + strings.Join(parts, ", ") + `]}` }
-	abc, twins := list(a, b, c), list(`{"x":1}`, `{"x":2}`)
+	abc, lookalikes := list(a, b, c), list(`{"x":1}`, `{"x":2}`)
 	move := func(m protoreflect.Message) protoreflect.Message {
 		m.Mutable(field(m, "spare")).List().Append(m.Get(field(m, "parts")).List().Get(0))
 		return pick("parts", 1)(m)
@@ -220,15 +220,15 @@ func TestPatchFollowsElements(t *testing.T) {
 		{abc, pick("parts"), list()},
 		{abc, all(inPart(1, set(`{"name":"a","n":1}`)), pick("parts", 1)), list(`{"name":"a","n":1,"x":2}`)},
 		{abc, all(copied, inPart(1, set(`{"n":7}`))), list(a, `{"name":"b","n":7,"x":2}`, c)},
-		{twins, pick("parts", 1), list(`{"x":2}`)},
-		{twins, all(copied, inPart(0, set(`{"n":7}`))), list(`{"x":1,"n":7}`, `{"x":2}`)},
+		{lookalikes, pick("parts", 1), list(`{"x":2}`)},
+		{lookalikes, all(copied, inPart(0, set(`{"n":7}`))), list(`{"x":1,"n":7}`, `{"x":2}`)},
 		{list(a, b), move, `{"parts":[` + b + `],"spare":[` + a + `]}`},
 		{list(`{"name":"a"}`), pick("parts", -1), list(`{"name":"new","n":9}`)},
 
 		{abc, pick("parts", 0, -1, 2), "refused at parts[1].x"},
 		{abc, all(copied, inPart(0, set(`{"n":7}`)), pick("parts", 1, 2, 0)), "refused at parts[0].x"},
 		{abc, all(copied, inPart(1, set(`{"n":1}`)), pick("parts", 1, 2)), "refused at parts[0].x"},
-		{twins, all(copied, pick("parts", 1)), "refused at parts[1].x"},
+		{lookalikes, all(copied, pick("parts", 1)), "refused at parts[1].x"},
 		{list(list(`{}`, a)), pick("parts", -1), "refused at parts[0].parts[1].x"},
 	})
 }

@@ -133,7 +133,7 @@ func (a *alignment) byPlace() (doubtful int) {
 		}
 		a.disturbed[c.sum] = a.disturbed[c.sum] || !a.used[i]
 	}
-	return a.confusedTwin()
+	return a.confusedLookalike()
 }
 
 // hasNull reports whether n is or contains a null.
@@ -141,9 +141,9 @@ func (n *node) hasNull() bool {
 	return n.kind() == 'n' || slices.ContainsFunc(n.children, (*node).hasNull)
 }
 
-// confusedTwin looks among the old elements that are equal but for skipped members. It returns the index of one if some
+// confusedLookalike looks among the old elements that are equal but for skipped members. It returns the index of one if some
 // of them were removed or moved, and copies don't show which. Otherwise it returns -1.
-func (a *alignment) confusedTwin() int {
+func (a *alignment) confusedLookalike() int {
 	kept := map[uint64]int{}
 	for i, c := range a.old {
 		if a.guessed[i] && a.disturbed[c.sum] {
@@ -151,11 +151,11 @@ func (a *alignment) confusedTwin() int {
 		}
 	}
 	for i, c := range a.old {
-		if twin, ok := kept[c.sum]; ok && !bytes.Equal(c.text, a.old[twin].text) {
+		if lookalike, ok := kept[c.sum]; ok && !bytes.Equal(c.text, a.old[lookalike].text) {
 			if c.skipped != nil {
 				return i
-			} else if a.old[twin].skipped != nil {
-				return twin
+			} else if a.old[lookalike].skipped != nil {
+				return lookalike
 			}
 		}
 	}

@@ -18,7 +18,7 @@ func TestTestsDoNotDependOnTheRealClock(t *testing.T) {
 
 // otherDraws lists the files of the product that use math/rand for something else than a pause or an order.
 var otherDraws = []string{
-	"internal/node/setup/census.go",      // the revisions of a sample
+	"internal/node/setup/tally.go",       // the revisions of a sample
 	"internal/nova/jslog/create.go",      // the first sequence number of a stream
 	"internal/store/rowfile/build.go",    // the seed of a hash
 	"runtime/store/pebblestore/disk.go",  // bytes that don't compress

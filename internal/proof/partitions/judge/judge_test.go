@@ -210,7 +210,7 @@ func TestPlantedAnomaliesAreFound(t *testing.T) {
 		{"a released value", values, wantInstead("after late", map[string]string{"a": "y"}), FalseDuplicate},
 		{"a refused swap", values, wantInstead("taken", map[string]string{"a": "z", "b": "x"}), FalseDuplicate},
 		{"a value from the future", values, change("taken", func(c *Call) { c.Begin, c.End = -2, -1 }), FalseDuplicate},
-		{"a holder that was never stored", values, lose(10), FalseDuplicate},
+		{"a rival that was never stored", values, lose(10), FalseDuplicate},
 		{"a stored duplicate", values, answer("keep", Duplicate), RefusedButStored},
 		{"half a plan", values, lose(7), Torn},
 		{"a put with a conflict", values, answer("taken", Conflict), FalseConflict},
@@ -248,7 +248,7 @@ func TestAFindingNamesTheStaleRead(t *testing.T) {
 	}
 }
 
-func TestADuplicateIsTrueIfItsHolderMayOverlapTheCall(t *testing.T) {
+func TestADuplicateIsTrueIfItsRivalMayOverlapTheCall(t *testing.T) {
 	h := values()
 	wantInstead("after late", map[string]string{"a": "y"})(h)
 	answer("release", Unknown)(h) // so the row may have kept the value until any later time

@@ -15,13 +15,13 @@ import (
 )
 
 const (
-	// A bucket of up to smallBucket messages is listed at once. Of a larger one, a census first reads roughSample
+	// A bucket of up to smallBucket messages is listed at once. Of a larger one, a tally first reads roughSample
 	// messages. Their share of markers is hardly ever too low by roughError.
 	smallBucket = 3_000
 	roughSample = 100
 	roughError  = 0.25
 
-	// If that leaves a doubt, a bucket of up to listedMessages is listed. Of a larger one, a census reads fineSample
+	// If that leaves a doubt, a bucket of up to listedMessages is listed. Of a larger one, a tally reads fineSample
 	// messages, or else windows of windowMessages.
 	listedMessages = 40_000
 	fineSample     = 1_000
@@ -37,8 +37,8 @@ const (
 	sampleRounds  = 6
 )
 
-// census counts or estimates the messages in a part of a bucket.
-type census struct {
+// tally counts or estimates the messages in a part of a bucket.
+type tally struct {
 	messages, markers float64
 	// deletes and purges divide the markers by their kind.
 	deletes, purges markerAges
@@ -46,7 +46,7 @@ type census struct {
 	example uint64
 }
 
-func (c *census) count(k kv.KeyVersion, now time.Time) {
+func (c *tally) count(k kv.KeyVersion, now time.Time) {
 	c.messages++
 	if !isRemovableMarker(k) {
 		return
@@ -62,7 +62,7 @@ func (c *census) count(k kv.KeyVersion, now time.Time) {
 }
 
 // add adds a multiple of other to c.
-func (c *census) add(other census, times float64) {
+func (c *tally) add(other tally, times float64) {
 	c.messages += times * other.messages
 	c.markers += times * other.markers
 	c.example = max(c.example, other.example)
@@ -70,8 +70,8 @@ func (c *census) add(other census, times float64) {
 	c.purges.add(other.purges, times)
 }
 
-// scaledTo returns the census of a number of messages that are like those of c.
-func (c *census) scaledTo(messages uint64) (scaled census) {
+// scaledTo returns the tally of a number of messages that are like those of c.
+func (c *tally) scaledTo(messages uint64) (scaled tally) {
 	scaled.add(*c, float64(messages)/max(c.messages, 1))
 	return scaled
 }
@@ -116,12 +116,12 @@ type sampler interface {
 	Windows(ctx context.Context, after []uint64, size int) ([]kvwatch.Window, error)
 }
 
-// takeCensus counts a bucket's markers. It settles for a rough estimate if many more markers would not matter either.
+// takeTally counts a bucket's markers. It settles for a rough estimate if many more markers would not matter either.
 // listing has the last message of each key.
-func takeCensus(
+func takeTally(
 	ctx context.Context, listing iter.Seq2[kv.KeyVersion, error], log sampler, info *jetstream.StreamInfo,
-	matters func(census) bool,
-) (c census, exact bool, err error) {
+	matters func(tally) bool,
+) (c tally, exact bool, err error) {
 	if info.State.Msgs > smallBucket {
 		rough, ok := estimateByReads(ctx, log, info, roughSample)
 		atMost := rough
@@ -140,7 +140,7 @@ func takeCensus(
 
 	for k, err := range listing {
 		if err != nil {
-			return census{}, false, err
+			return tally{}, false, err
 		}
 		c.count(k, info.TimeStamp)
 	}
@@ -149,12 +149,12 @@ func takeCensus(
 
 // estimateByReads reads a random revision from each of some equal parts of the bucket, to find about size messages.
 // It returns false if it can't find half as many, or if the reads fail. A consumer may work then, or else tell why not.
-func estimateByReads(ctx context.Context, log sampler, info *jetstream.StreamInfo, size int) (census, bool) {
+func estimateByReads(ctx context.Context, log sampler, info *jetstream.StreamInfo, size int) (tally, bool) {
 	state := &info.State
 	revisions := state.LastSeq - state.FirstSeq + 1
 	needed := float64(size) * float64(revisions) / float64(state.Msgs)
 	if needed > 2*maxReads {
-		return census{}, false
+		return tally{}, false
 	}
 
 	random := rand.New(rand.NewPCG(state.FirstSeq, state.LastSeq)) // a repeated check gives the same answer
@@ -165,10 +165,10 @@ func estimateByReads(ctx context.Context, log sampler, info *jetstream.StreamInf
 	}
 	found, err := log.Read(ctx, chosen)
 	if err != nil || len(found) < size/2 {
-		return census{}, false
+		return tally{}, false
 	}
 
-	var sample census
+	var sample tally
 	for _, u := range found {
 		sample.count(keyVersionOf(u), info.TimeStamp)
 	}
@@ -182,7 +182,7 @@ func keyVersionOf(u kv.Update) kv.KeyVersion {
 // span is the part of a bucket from one window up to the next.
 type span struct {
 	// read counts what the window has of it. The revisions after reached, up to last, were not read.
-	read          census
+	read          tally
 	reached, last uint64
 	// unread is the number of messages among those revisions.
 	unread float64
@@ -190,7 +190,7 @@ type span struct {
 
 // estimateByWindows takes each span to be like its window. Messages can be spread very unevenly over the revisions, so
 // each round puts its windows where the earlier ones have left the most messages unread.
-func estimateByWindows(ctx context.Context, log sampler, info *jetstream.StreamInfo, size int) (census, error) {
+func estimateByWindows(ctx context.Context, log sampler, info *jetstream.StreamInfo, size int) (tally, error) {
 	state := &info.State
 	first := max(state.FirstSeq, 1) - 1
 	next := append(divide(span{reached: first, last: state.LastSeq}, windowsAtOnce), first)
@@ -200,7 +200,7 @@ func estimateByWindows(ctx context.Context, log sampler, info *jetstream.StreamI
 	for round := 0; round < sampleRounds && len(next) > 0; round++ {
 		more, err := log.Windows(ctx, next, size)
 		if err != nil {
-			return census{}, err
+			return tally{}, err
 		}
 		windows = append(windows, more...)
 		slices.SortFunc(windows, func(a, b kvwatch.Window) int { return cmp.Compare(a.After, b.After) })
@@ -208,7 +208,7 @@ func estimateByWindows(ctx context.Context, log sampler, info *jetstream.StreamI
 		next = nextWindows(spans, spanShare*float64(state.Msgs))
 	}
 
-	var sum census
+	var sum tally
 	for _, s := range spans {
 		if s.read.messages > 0 {
 			sum.add(s.read, 1+s.unread/s.read.messages)

@@ -9,10 +9,10 @@ import (
 	"github.com/typedfold/fold/internal/node/heal"
 )
 
-// holderFindings reports a bucket that was re-created and has not been recovered, as far as a running node says so.
-func (b *Bucket) holderFindings(ctx context.Context, info *jetstream.StreamInfo, level Level) []Finding {
+// survivorFindings reports a bucket that was re-created and has not been recovered, as far as a running node says so.
+func (b *Bucket) survivorFindings(ctx context.Context, info *jetstream.StreamInfo, level Level) []Finding {
 	domains := heal.Domains{Named: b.domain(), OfServer: b.js.Conn().ConnectedDomain()}
-	err := heal.CheckNoHolder(ctx, b.js, b.name, domains, info.Created.UnixNano())
+	err := heal.CheckNoSurvivor(ctx, b.js, b.name, domains, info.Created.UnixNano())
 	held, isHeld := errors.AsType[*heal.HeldError](err)
 	if !isHeld {
 		return nil

@@ -19,23 +19,23 @@ type checked struct {
 	listings map[*index.Table]*unique.Listing
 }
 
-// findHolders fills holders with all rows that have one of the values at the attempt's head.
-func (c *claimant) findHolders(ctx context.Context, attempt *unique.Attempt) error {
+// findDuplicates fills duplicates with all rows that have one of the values at the attempt's head.
+func (c *claimant) findDuplicates(ctx context.Context, attempt *unique.Attempt) error {
 	c.queryValues()
-	c.twins, c.holders = nil, nil
+	c.twins, c.duplicates = nil, nil
 	for _, q := range c.queries {
 		q.Spelled = nil
 		if len(q.Tuples) == 0 {
 			continue
 		}
-		if err := c.findHoldersIn(ctx, attempt, q); err != nil {
+		if err := c.findDuplicatesIn(ctx, attempt, q); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (c *claimant) findHoldersIn(ctx context.Context, attempt *unique.Attempt, q *Query) error {
+func (c *claimant) findDuplicatesIn(ctx context.Context, attempt *unique.Attempt, q *Query) error {
 	head, table := attempt.Head, c.memo.Table(q.Indexes, q.Table.Schema)
 	if c.checked != nil && c.checked.upTo >= head.Last {
 		return c.addServed(ctx, q)
@@ -78,7 +78,7 @@ func (c *claimant) checkedListing(q *Query) *unique.Listing {
 	return c.checked.listings[q.Indexes]
 }
 
-// addServed adds the holders that the writer's own node has.
+// addServed adds the rivals that the writer's own node has.
 func (a *admission) addServed(ctx context.Context, q *Query) error {
 	if a.Rows == nil {
 		return nil
@@ -90,11 +90,11 @@ func (a *admission) addServed(ctx context.Context, q *Query) error {
 	return err
 }
 
-// addListed is like addServed, but also adds the holders that were written after a revision.
+// addListed is like addServed, but also adds the rivals that were written after a revision.
 func (c *claimant) addListed(
 	ctx context.Context, l *unique.Listing, after uint64, isLimited bool, attempt *unique.Attempt, q *Query,
 ) error {
-	listed, listErr := l.Holders(ctx, after, attempt.Head, q.Tuples, isLimited)
+	listed, listErr := l.KeysWith(ctx, after, attempt.Head, q.Tuples, isLimited)
 	for tuple, keys := range listed {
 		for _, key := range keys {
 			c.addRival(Rival{Key: key, Tuple: []byte(tuple)})
@@ -146,11 +146,11 @@ func (g Gate) Taken(ctx context.Context, q Query, question *unique.Question) (an
 	}
 
 	for _, tuple := range question.Tuples {
-		holder, err := a.firstHolder(ctx, q.Indexes, string(tuple), a.holders[string(tuple)])
+		rival, err := a.firstDuplicate(ctx, q.Indexes, string(tuple), a.duplicates[string(tuple)])
 		if err != nil {
 			return unique.Answer{}, err
 		}
-		answer.IsTaken = append(answer.IsTaken, holder != nil)
+		answer.IsTaken = append(answer.IsTaken, rival != nil)
 	}
 	return answer, nil
 }

@@ -77,11 +77,11 @@ func (l *layout) Windows(_ context.Context, after []uint64, n int) ([]kvwatch.Wi
 	return windows, nil
 }
 
-// count takes a census in which markers matter once they are half of the messages.
+// count takes a tally in which markers matter once they are half of the messages.
 func (l *layout) count(t *testing.T) (got, want float64, exact bool) {
 	state := jetstream.StreamState{Msgs: uint64(l.messages), FirstSeq: 1, LastSeq: l.revisionOf(l.messages - 1)}
-	matters := func(c census) bool { return c.markers >= c.messages/2 }
-	c, exact, err := takeCensus(testkit.Context(t), l.list, l, &jetstream.StreamInfo{State: state}, matters)
+	matters := func(c tally) bool { return c.markers >= c.messages/2 }
+	c, exact, err := takeTally(testkit.Context(t), l.list, l, &jetstream.StreamInfo{State: state}, matters)
 	testkit.Must(t, err)
 	for i := range l.messages {
 		if l.isMarker(i) {
@@ -91,7 +91,7 @@ func (l *layout) count(t *testing.T) (got, want float64, exact bool) {
 	return c.markers, want, exact
 }
 
-func TestCensusOfALargeBucket(t *testing.T) {
+func TestTallyOfALargeBucket(t *testing.T) {
 	const messages, beats = 400_000, 100_000_000
 	for name, l := range map[string]*layout{
 		"mixed":                    {isMarker: func(i int) bool { return i%4 != 0 }},
@@ -112,7 +112,7 @@ func TestCensusOfALargeBucket(t *testing.T) {
 	}
 }
 
-func TestCensusReadsLittleOfABucketWithFewMarkers(t *testing.T) {
+func TestTallyReadsLittleOfABucketWithFewMarkers(t *testing.T) {
 	for _, messages := range []int{20_000, 2_000_000} {
 		l := &layout{messages: messages, isMarker: func(i int) bool { return i%10 == 0 }}
 		l.count(t)
@@ -123,7 +123,7 @@ func TestCensusReadsLittleOfABucketWithFewMarkers(t *testing.T) {
 	}
 }
 
-func TestCensusCountsMarkersThatMayMatter(t *testing.T) {
+func TestTallyCountsMarkersThatMayMatter(t *testing.T) {
 	l := &layout{messages: listedMessages, isMarker: func(i int) bool { return i%700 < 300 }}
 	if got, want, exact := l.count(t); got != want || !exact {
 		t.Errorf("got %.0f markers (exact %v), want exactly %.0f", got, exact, want)

@@ -21,7 +21,7 @@ import (
 )
 
 // This file keeps a new node from taking a lost bucket for an empty one. A node whose bucket is missing or was
-// re-created, and whose rows may be the last copy, is a holder. The same question finds the nodes that keep evicted
+// re-created, and whose rows may be the last copy, is a survivor. The same question finds the nodes that keep evicted
 // rows, in case the bucket's limit was removed. Other nodes don't listen.
 
 // Domains are the JetStream domain that a client names, and that of its server. Either may be "".
@@ -52,21 +52,21 @@ const logHeader = "Fold-Log"
 // writerHeader is set by a command that is about to write. It also asks about a bucket that was restored.
 const writerHeader = "Fold-Writer"
 
-// answerAsHolder adds a task that listens for as long as the node may have something to reply.
-func (n *node) answerAsHolder() {
+// answerAsSurvivor adds a task that listens for as long as the node may have something to reply.
+func (n *node) answerAsSurvivor() {
 	group := &membership{nc: n.JS.Conn(), quiet: true, handle: func(m *nats.Msg) {
-		if !strings.HasPrefix(m.Reply, natsperm.HolderReply(n.Bucket)) || !n.Domains().mayBe(string(m.Data)) {
+		if !strings.HasPrefix(m.Reply, natsperm.SurvivorReply(n.Bucket)) || !n.Domains().mayBe(string(m.Data)) {
 			return
 		}
 		if m.Header.Get(writerHeader) != "" {
 			_ = m.Respond([]byte(n.writerReply()))
-		} else if reply, ok := n.holderReply(m.Header.Get(logHeader)); ok {
+		} else if reply, ok := n.survivorReply(m.Header.Get(logHeader)); ok {
 			_ = m.Respond([]byte(reply))
 		}
 	}}
 	check := func(context.Context) (task.Next, error) {
 		s := n.f.Status()
-		// A holder in another domain, or a node of another bucket, must not take the question.
+		// A survivor in another domain, or a node of another bucket, must not take the question.
 		queue := fmt.Sprint("holders.", n.Domains().ofBucket(), ".", n.f.LogCreated())
 		switch {
 		case n.holdsLost(&s):
@@ -83,12 +83,12 @@ func (n *node) answerAsHolder() {
 			group.join()
 		} else if queue != group.queue {
 			group.queue = queue
-			group.join(natsperm.HolderAsk(n.Bucket))
+			group.join(natsperm.SurvivorAsk(n.Bucket))
 		}
 		return task.Next{}, nil
 	}
 	n.tasks.Add(task.Task{
-		Name: "answer as holder", Do: check, Wake: []*task.Signal{&n.tasks.Changed, &n.evictedChanged},
+		Name: "answer as survivor", Do: check, Wake: []*task.Signal{&n.tasks.Changed, &n.evictedChanged},
 		Finish: func() { group.join() },
 	})
 }
@@ -115,9 +115,9 @@ func (n *node) writerReply() string {
 	return holdsNothing
 }
 
-// holderReply returns the reply to a node that has found the bucket with a creation time, or none. It returns false if
+// survivorReply returns the reply to a node that has found the bucket with a creation time, or none. It returns false if
 // there is nothing to say.
-func (n *node) holderReply(log string) (reply string, ok bool) {
+func (n *node) survivorReply(log string) (reply string, ok bool) {
 	s := n.f.Status()
 	switch {
 	case log == fmt.Sprint(n.f.LogCreated()):
@@ -128,20 +128,20 @@ func (n *node) holderReply(log string) (reply string, ok bool) {
 	return holdsLost, n.mayHoldLost(&s)
 }
 
-// askHolders returns the first reply. log is the creation time of the bucket, or 0 if it is missing. A user who may not
+// askSurvivors returns the first reply. log is the creation time of the bucket, or 0 if it is missing. A user who may not
 // ask gets no reply.
-func askHolders(ctx context.Context, nc *nats.Conn, bucket string, domains Domains, log int64) (reply string, ok bool) {
-	natsperm.Expect(nc, natsperm.HolderAsk(bucket), natsperm.HolderReply(bucket))
-	end, _ := peerask.Request(ctx, nc, holderQuestion(bucket, domains, log), replyTimeout, func(m *nats.Msg) bool {
+func askSurvivors(ctx context.Context, nc *nats.Conn, bucket string, domains Domains, log int64) (reply string, ok bool) {
+	natsperm.Expect(nc, natsperm.SurvivorAsk(bucket), natsperm.SurvivorReply(bucket))
+	end, _ := peerask.Request(ctx, nc, survivorQuestion(bucket, domains, log), replyTimeout, func(m *nats.Msg) bool {
 		reply = string(m.Data)
 		return true
 	})
 	return reply, end == peerask.Answered
 }
 
-func holderQuestion(bucket string, domains Domains, log int64) *nats.Msg {
+func survivorQuestion(bucket string, domains Domains, log int64) *nats.Msg {
 	msg := &nats.Msg{
-		Subject: natsperm.HolderAsk(bucket), Reply: natsperm.HolderReply(bucket) + rand.Text(),
+		Subject: natsperm.SurvivorAsk(bucket), Reply: natsperm.SurvivorReply(bucket) + rand.Text(),
 		Header: nats.Header{}, Data: []byte(domains.ofBucket()),
 	}
 	if log != 0 {
@@ -162,8 +162,8 @@ type Standing struct {
 // node listens, and the server says so at once. A user who may not ask gets the zero value.
 func AskStanding(ctx context.Context, js jetstream.JetStream, bucket string, log int64) (s Standing) {
 	domains := Domains{Named: jsapi.Domain(jsapi.Prefix(js)), OfServer: js.Conn().ConnectedDomain()}
-	natsperm.Expect(js.Conn(), natsperm.HolderAsk(bucket), natsperm.HolderReply(bucket))
-	msg := holderQuestion(bucket, domains, log)
+	natsperm.Expect(js.Conn(), natsperm.SurvivorAsk(bucket), natsperm.SurvivorReply(bucket))
+	msg := survivorQuestion(bucket, domains, log)
 	msg.Header.Set(writerHeader, "true")
 
 	asking, stop := context.WithCancel(ctx)
@@ -179,21 +179,21 @@ func AskStanding(ctx context.Context, js jetstream.JetStream, bucket string, log
 	return s
 }
 
-// writerWindow is how long AskStanding waits for a holder after another node's reply.
+// writerWindow is how long AskStanding waits for a survivor after another node's reply.
 const writerWindow = 50 * time.Millisecond
 
-// CheckNoHolder returns a *HeldError if a running node holds the rows of an earlier bucket of this name, and no
+// CheckNoSurvivor returns a *HeldError if a running node holds the rows of an earlier bucket of this name, and no
 // recovery has finished. log is the creation time of the bucket, or 0 if it is missing. A user who may not ask gets
 // nil.
-func CheckNoHolder(ctx context.Context, js jetstream.JetStream, bucket string, domains Domains, log int64) error {
-	reply, ok := askHolders(ctx, js.Conn(), bucket, domains, log)
+func CheckNoSurvivor(ctx context.Context, js jetstream.JetStream, bucket string, domains Domains, log int64) error {
+	reply, ok := askSurvivors(ctx, js.Conn(), bucket, domains, log)
 	if !ok || reply != holdsLost || isRecovered(ctx, js, bucket, log) {
 		return ctx.Err()
 	}
 	return &HeldError{Bucket: bucket, Exists: log != 0, flags: jsapi.FlagText(jsapi.Prefix(js))}
 }
 
-// isRecovered reports whether the fleet may follow the log. A holder is then a straggler, who must not stop new nodes.
+// isRecovered reports whether the fleet may follow the log. A survivor is then a straggler, who must not stop new nodes.
 func isRecovered(ctx context.Context, js jetstream.JetStream, bucket string, log int64) bool {
 	if log == 0 {
 		return false

@@ -38,7 +38,8 @@ func wantDeleted(t *testing.T, want int) func(int, error) {
 
 func putApps(t *testing.T, db *fold.DB[admin.AdminTables], tenant string, n int) {
 	for i := range n {
-		testkit.Value(db.Tables.App.Put(t.Context(), healthyApp(admin.AppKey{Tenant: tenant, Name: fmt.Sprint(i)}, "o")))
+		key := admin.AppKey{Tenant: tenant, Name: fmt.Sprint(i)}
+		testkit.Value(db.Tables.App.Put(t.Context(), healthyApp(key, "o")))
 	}
 }
 
@@ -183,7 +184,8 @@ func TestDeleteAllCanBeRepeatedAfterAFailure(t *testing.T) {
 
 		log.Inject(kvtest.Fault{At: kvtest.PointWrite, Skip: 1, Times: 1000, Fail: true})
 		first, err := db.Tables.App.DeleteAll(ctx, admin.AppByTenant("acme"), fold.Purge())
-		if first == 0 || first == rows || !errors.Is(err, fold.ErrOutcomeUnknown) || errors.Is(err, fold.ErrNotWritten) {
+		isOnlyUnknown := errors.Is(err, fold.ErrOutcomeUnknown) && !errors.Is(err, fold.ErrNotWritten)
+		if first == 0 || first == rows || !isOnlyUnknown {
 			t.Fatalf("DeleteAll returned %d, %v; want some rows, and only ErrOutcomeUnknown", first, err)
 		}
 		log.ClearFaults()

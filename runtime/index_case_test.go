@@ -57,7 +57,8 @@ func TestLookupsIgnoreCase(t *testing.T) {
 		row, _, err := users.GetByEmail(ctx, email)
 		peeked, _ := users.PeekByEmail(email)
 		if got := row.Value.GetEmail(); err != nil || got != want || peeked.GetEmail() != want {
-			t.Errorf("%.20q: got %.20q, %v, and %.20q from memory; want %.20q", email, got, err, peeked.GetEmail(), want)
+			t.Errorf("%.20q: got %.20q, %v, and %.20q from memory; want %.20q",
+				email, got, err, peeked.GetEmail(), want)
 		}
 	}
 	if row, _, err := users.GetByName(ctx, "aNN"); err != nil || row.Key.Name != "Ann" {

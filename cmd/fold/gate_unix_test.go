@@ -95,7 +95,8 @@ func againstRivals(t *testing.T, old, wanted, rival *matchedv1.Client, refusal s
 }
 
 func TestNoPathTakesAUniqueValue(t *testing.T) {
-	old, wanted := &matchedv1.Client{Host: "own.example", Token: "own"}, &matchedv1.Client{Host: "own.example", Token: "x"}
+	old := &matchedv1.Client{Host: "own.example", Token: "own"}
+	wanted := &matchedv1.Client{Host: "own.example", Token: "x"}
 	againstRivals(t, old, wanted, &matchedv1.Client{Host: "rival.example", Token: "x"}, "unique index by_token")
 }
 

@@ -170,8 +170,8 @@ func writeWorkspace(t *testing.T) string {
 	files := maps.Clone(workspace)
 	files["fold/v1/options.proto"] = read("proto/fold/v1/options.proto")
 	files["go.sum"] = read("go.sum")
-	files["go.mod"] = "module example.com/ws\n\ngo 1.27.0\n\nreplace github.com/typedfold/fold => " + filepath.ToSlash(here) +
-		"\n\nrequire github.com/typedfold/fold v0.0.0\n\nrequire (" + requires
+	files["go.mod"] = "module example.com/ws\n\ngo 1.27.0\n\nreplace github.com/typedfold/fold => " +
+		filepath.ToSlash(here) + "\n\nrequire github.com/typedfold/fold v0.0.0\n\nrequire (" + requires
 	dir := t.TempDir()
 	for name, text := range files {
 		path := filepath.Join(dir, filepath.FromSlash(name))

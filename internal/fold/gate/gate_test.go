@@ -56,7 +56,8 @@ func TestKeepingAndOutlives(t *testing.T) {
 			kv.Update{TTL: 2 * time.Minute}, kv.PutOptions{TTL: 2 * time.Minute, Expires: written + 2*minute}, true,
 		},
 		"a kept deadline": {
-			kv.Update{TTL: time.Minute, Expires: written + 5}, kv.PutOptions{TTL: time.Minute, Expires: written + 5}, false,
+			kv.Update{TTL: time.Minute, Expires: written + 5},
+			kv.PutOptions{TTL: time.Minute, Expires: written + 5}, false,
 		},
 	} {
 		c.old.Op, c.old.UnixNano = kv.OpPut, written

@@ -149,6 +149,7 @@ func (a *admission) duplicateOf(ctx context.Context, v *uniqueValue, own *claims
 
 // firstDuplicate returns the first of some rivals that still has a value, or nil.
 func (a *admission) firstDuplicate(ctx context.Context, x *index.Table, tuple string, rivals []Rival) (*Rival, error) {
+	isWanted := func(v index.Value) bool { return v.Tuple == tuple }
 	for i, rival := range rivals {
 		if rival.isConfirmed {
 			return &rivals[i], nil
@@ -157,7 +158,7 @@ func (a *admission) firstDuplicate(ctx context.Context, x *index.Table, tuple st
 		if err != nil {
 			return nil, err
 		}
-		if h.isServed || slices.ContainsFunc(valuesOf(x, h.last), func(v index.Value) bool { return v.Tuple == tuple }) {
+		if h.isServed || slices.ContainsFunc(valuesOf(x, h.last), isWanted) {
 			return &rivals[i], nil
 		}
 	}

@@ -63,7 +63,8 @@ func (p *Plan) Write(
 
 // writeRound writes changes, and records their outcomes in their steps.
 func (p *Plan) writeRound(
-	ctx context.Context, b kv.Bucket, log kv.LogInfo, steps map[string]*Step, changes []plan.Change, o plan.WriteOptions,
+	ctx context.Context, b kv.Bucket, log kv.LogInfo, steps map[string]*Step,
+	changes []plan.Change, o plan.WriteOptions,
 ) error {
 	if len(changes) == 0 {
 		return nil

@@ -242,7 +242,8 @@ func TestAKeptRowEndsWithItsTTL(t *testing.T) {
 		s.store = testkit.Value(logstore.Open(path, logstore.Options{ReadOnly: true}))
 		defer func() { testkit.Must(s, s.store.Close()) }()
 		writes := s.want(backup, Options{}, "add:long")
-		if ttl := time.Until(time.Unix(0, writes["route.t.long"].New.Expires)); ttl.Round(time.Minute) != 50*time.Minute {
+		ttl := time.Until(time.Unix(0, writes["route.t.long"].New.Expires))
+		if ttl.Round(time.Minute) != 50*time.Minute {
 			s.Errorf("got the TTL %v, want 50m", ttl)
 		}
 	})

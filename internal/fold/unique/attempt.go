@@ -323,7 +323,8 @@ func (a *Attempt) reserve(ctx context.Context, takings []*taking) error {
 		revision, err := a.memo.log.Reserve(ctx, t.reservation())
 		if err == nil {
 			own := bucket.Link{Note: t.note, Time: a.clock.now()}
-			a.memo.notePosition(t.chain, position{first: cmp.Or(t.first, revision), last: revision, own: own, ownSent: sent})
+			reached := position{first: cmp.Or(t.first, revision), last: revision, own: own, ownSent: sent}
+			a.memo.notePosition(t.chain, reached)
 		}
 		return err
 	}

@@ -202,7 +202,8 @@ func (p *published) set(s Status) {
 	if p.advanced != nil && (s.Cursor != old.Cursor || s.Settled != old.Settled || s.Hydrated != old.Hydrated || s.flushed != old.flushed ||
 		s.denied != old.denied || s.logChanged != old.logChanged || s.watch != old.watch || s.Failures != old.Failures ||
 		s.Resumable != old.Resumable || s.refusedPermit != old.refusedPermit || s.startAudit != old.startAudit ||
-		s.consistent != old.consistent || s.Audit != old.Audit || s.Filling != old.Filling || s.triedTo != old.triedTo) {
+		s.consistent != old.consistent || s.Audit != old.Audit || s.Filling != old.Filling ||
+		s.triedTo != old.triedTo) {
 		p.wake()
 	}
 	p.wakeTasks(old, &s)

@@ -148,7 +148,8 @@ func TestFormatOfMarkers(t *testing.T) {
 	} {
 		stored, err := bucket.Get(ctx, prefix+key)
 		if err != nil {
-			t.Fatalf("no marker is under its released key %q, but one is under %q: %v", key, markerKey(r.log, marker), err)
+			t.Fatalf("no marker is under its released key %q, but one is under %q: %v",
+				key, markerKey(r.log, marker), err)
 		}
 		testkit.Released(t, "the value of "+key, stored.Value(), want)
 	}

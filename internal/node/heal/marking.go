@@ -127,7 +127,8 @@ func (m *marking) run(ctx context.Context) (task.Next, error) {
 
 	isDue := !time.Now().Before(m.checkAt)
 	for _, row := range m.oldest {
-		if !isDue && !row.isAtRisk && kept.AtRisk(row.revision, row.written, log, now) && time.Now().After(m.restUntil) {
+		mayScan := !isDue && !row.isAtRisk && time.Now().After(m.restUntil)
+		if mayScan && kept.AtRisk(row.revision, row.written, log, now) {
 			isDue = m.scan(ctx, row, log, now) != nil || row.isAtRisk
 		}
 	}
@@ -201,8 +202,8 @@ func (m *marking) schedule(err error) {
 		pause = backoff.Double(m.tasks.Stretch(task.Pace{Least: roleRest, Share: pace.Poll}), m.failures, pause)
 		if m.failures++; m.failures > 2*keepsFailing {
 			m.warn.Do(func() {
-				m.Logger.Warn("fold: can't record that this node keeps evicted rows, so a new node may not wait for them",
-					"bucket", m.Bucket, "err", err, "hint", failure.Hint(err))
+				const text = "fold: can't record that this node keeps evicted rows, so a new node may not wait for them"
+				m.Logger.Warn(text, "bucket", m.Bucket, "err", err, "hint", failure.Hint(err))
 			})
 		}
 	}

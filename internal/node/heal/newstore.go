@@ -21,8 +21,8 @@ import (
 // that holds the rows of an earlier bucket, from a marker, or from a peer that has begun to send some.
 
 const (
-	// survivorGrace is how much longer than the roster a survivor may take to reply. A tool that listens to all subjects
-	// keeps the server from saying that there is none, and must not delay every new node by more.
+	// survivorGrace is how much longer than the roster a survivor may take to reply. A tool that listens to all
+	// subjects keeps the server from saying that there is none, and must not delay every new node by more.
 	survivorGrace = 250 * time.Millisecond
 	// slowLink is the round trip above which the link may be why the roster has not answered in time.
 	slowLink = replyTimeout / 8

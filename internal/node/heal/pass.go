@@ -306,7 +306,8 @@ func (p *paging) run(ctx context.Context) error {
 		}
 		if time.Since(p.logged) >= share.LogEvery {
 			p.logged = time.Now()
-			p.Logger.Info("fold: getting the evicted rows from a peer", "bucket", p.Bucket, "written_rows", p.pass.Written)
+			p.Logger.Info("fold: getting the evicted rows from a peer",
+				"bucket", p.Bucket, "written_rows", p.pass.Written)
 		}
 	}
 	return nil
@@ -327,7 +328,9 @@ func (p *paging) takeKeys(ctx context.Context, keys []string) error {
 // askForKeys calls ask with questions for some keys, until its pages have covered them all.
 func askForKeys(keys []string, ask func(*kept.PageQuestion) (*kept.Page, error)) error {
 	for len(keys) > 0 {
-		q := &kept.PageQuestion{Question: kept.Question{Old: kept.Old{UpTo: math.MaxUint64}, Keys: kept.FirstKeys(keys)}}
+		q := &kept.PageQuestion{
+			Question: kept.Question{Old: kept.Old{UpTo: math.MaxUint64}, Keys: kept.FirstKeys(keys)},
+		}
 		page, err := ask(q)
 		if err != nil {
 			return err

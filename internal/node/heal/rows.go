@@ -124,7 +124,8 @@ type Peers struct {
 
 func (p Peers) question(group string, q any) question {
 	text, _ := json.Marshal(q) // none of its types can fail
-	return question{nc: p.Conn, bucket: p.Bucket, subject: peerask.Subject(p.Bucket, p.Bucket, p.Log, group), text: text}
+	subject := peerask.Subject(p.Bucket, p.Bucket, p.Log, group)
+	return question{nc: p.Conn, bucket: p.Bucket, subject: subject, text: text}
 }
 
 // offers returns the offers of the nodes that have some keys in their scope. It stops at one that is the best possible.

@@ -39,7 +39,8 @@ type supplier struct {
 	kept, dropped []string
 	// keeps is kept.Supplier.Keeps.
 	keeps func(key string) bool
-	// settle waits until the store has settled a revision. It returns the one that it has, and kept.Supplier.UnmarkedTo.
+	// settle waits until the store has settled a revision. It returns the one that it has, and
+	// kept.Supplier.UnmarkedTo.
 	settle func(ctx context.Context, revision uint64) (settled, unmarkedTo uint64, _ error)
 	// announced is called for offerQuestion.Announces.
 	announced func()
@@ -170,7 +171,9 @@ func (s *supplier) handle(m *nats.Msg, answer func(*nats.Msg) []byte) {
 }
 
 // read calls use with the store's rows, once those have settled a revision.
-func (s *supplier) read(revision uint64, use func(from kept.Supplier, snap store.Snapshot, settled uint64) error) error {
+func (s *supplier) read(
+	revision uint64, use func(from kept.Supplier, snap store.Snapshot, settled uint64) error,
+) error {
 	within, cancel := context.WithTimeout(s.ctx, catchUpWait)
 	defer cancel()
 	settled, unmarkedTo, err := s.settle(within, revision)

@@ -115,8 +115,8 @@ func (n *node) writerReply() string {
 	return holdsNothing
 }
 
-// survivorReply returns the reply to a node that has found the bucket with a creation time, or none. It returns false if
-// there is nothing to say.
+// survivorReply returns the reply to a node that has found the bucket with a creation time, or none. It returns false
+// if there is nothing to say.
 func (n *node) survivorReply(log string) (reply string, ok bool) {
 	s := n.f.Status()
 	switch {
@@ -128,9 +128,11 @@ func (n *node) survivorReply(log string) (reply string, ok bool) {
 	return holdsLost, n.mayHoldLost(&s)
 }
 
-// askSurvivors returns the first reply. log is the creation time of the bucket, or 0 if it is missing. A user who may not
-// ask gets no reply.
-func askSurvivors(ctx context.Context, nc *nats.Conn, bucket string, domains Domains, log int64) (reply string, ok bool) {
+// askSurvivors returns the first reply. log is the creation time of the bucket, or 0 if it is missing. A user who may
+// not ask gets no reply.
+func askSurvivors(
+	ctx context.Context, nc *nats.Conn, bucket string, domains Domains, log int64,
+) (reply string, ok bool) {
 	natsperm.Expect(nc, natsperm.SurvivorAsk(bucket), natsperm.SurvivorReply(bucket))
 	end, _ := peerask.Request(ctx, nc, survivorQuestion(bucket, domains, log), replyTimeout, func(m *nats.Msg) bool {
 		reply = string(m.Data)
@@ -193,7 +195,8 @@ func CheckNoSurvivor(ctx context.Context, js jetstream.JetStream, bucket string,
 	return &HeldError{Bucket: bucket, Exists: log != 0, flags: jsapi.FlagText(jsapi.Prefix(js))}
 }
 
-// isRecovered reports whether the fleet may follow the log. A survivor is then a straggler, who must not stop new nodes.
+// isRecovered reports whether the fleet may follow the log. A survivor is then a straggler, who must not stop new
+// nodes.
 func isRecovered(ctx context.Context, js jetstream.JetStream, bucket string, log int64) bool {
 	if log == 0 {
 		return false

@@ -51,7 +51,7 @@ func TestElectFailsIfTheLeaderReconcilesAnotherScope(t *testing.T) {
 			standby := foldtest.Open(t, routesv1fold.Edge, fleet, fold.Scope(c.standby...))
 			err := standby.Elect(ctx, "probe", ttl, func(context.Context) error { return nil })
 			isRefusal := strings.Contains(fmt.Sprint(err), "nobody reconciles this node's "+bolt)
-			if isRefusal != c.wantRefusal || !isRefusal && !errors.Is(err, context.DeadlineExceeded) {
+			if isRefusal != c.wantRefusal || (!isRefusal && !errors.Is(err, context.DeadlineExceeded)) {
 				t.Errorf("%s: Elect returned %v; want a refusal: %v", c.when, err, c.wantRefusal)
 			}
 		})

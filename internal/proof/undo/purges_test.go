@@ -162,7 +162,8 @@ func TestRevertAfterAPurgeOfRowsThatDrop(t *testing.T) {
 						time.Sleep(wait)
 						_, err = n.Sessions.Revert(testkit.Context(t), ft.SessionAll(), runtime.RevertOptions{ToRevision: good, Purged: onlyPurged})
 						e, getErr := n.log.Get(t.Context(), written.Key)
-						if err != nil || getErr != nil || !bytes.Equal(e.Value, written.Value) || e.Lifetime().Round(time.Minute) != max(c.want-wait, 0) {
+						hasLifetime := e.Lifetime().Round(time.Minute) == max(c.want-wait, 0)
+						if err != nil || getErr != nil || !bytes.Equal(e.Value, written.Value) || !hasLifetime {
 							t.Errorf("the revert returns %v, and the bucket has %+v, %v", err, e, getErr)
 						}
 					})

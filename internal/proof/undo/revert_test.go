@@ -365,7 +365,8 @@ func TestRevertKeepsContentTypeAndTTL(t *testing.T) {
 		rig.WantText(t, "the rest of the TTL", e.Lifetime().Round(time.Minute), "50m0s")
 		n.revert(rig.ToRevision(good), "a=1")
 		e, _ = n.log.Get(ctx, "route.t.a")
-		rig.WantText(t, "a kept row", []any{e.ContentType, e.Lifetime().Round(time.Minute)}, "[application/x-protobuf 50m0s]")
+		lifetime := e.Lifetime().Round(time.Minute)
+		rig.WantText(t, "a kept row", []any{e.ContentType, lifetime}, "[application/x-protobuf 50m0s]")
 	})
 }
 

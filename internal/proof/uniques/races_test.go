@@ -72,7 +72,8 @@ func TestALateRevertIsRefused(t *testing.T) {
 		w.sleepUntil(2 * epoch)
 
 		send, result := late.hold(func() error {
-			return errOf(late.Revert(ctx, looked.ServiceByTenant("late"), fold.RevertOptions{ToRevision: fold.Seq(good.Seq())}))
+			toGood := fold.RevertOptions{ToRevision: fold.Seq(good.Seq())}
+			return errOf(late.Revert(ctx, looked.ServiceByTenant("late"), toGood))
 		})
 		testkit.Value(other.Put(ctx, row("first", "v")))
 		send()
@@ -224,7 +225,8 @@ func TestOneOfManyRacersWins(t *testing.T) {
 			var all sync.WaitGroup
 			errs := make([]error, len(writers))
 			for i, writer := range writers {
-				r := row(fmt.Sprint("t", round, "x", i), fmt.Sprint("a", round), fmt.Sprint("b", round), fmt.Sprint(round, i))
+				tenant := fmt.Sprint("t", round, "x", i)
+				r := row(tenant, fmt.Sprint("a", round), fmt.Sprint("b", round), fmt.Sprint(round, i))
 				all.Go(func() { errs[i] = errOf(writer.Create(w.Context(), r)) })
 			}
 			all.Wait()

@@ -124,7 +124,10 @@ func TestFormatOfFoldedEntries(t *testing.T) {
 		index, row, definition, space string
 		tokens                        []string // of each entry
 	}{
-		{`fields: "text"`, `text: "A.Zß"`, "text(3) string ESC ignoring case", "30F6E0797A7924DA", []string{"a/2Ez-ss"}},
+		{
+			`fields: "text"`, `text: "A.Zß"`, "text(3) string ESC ignoring case",
+			"30F6E0797A7924DA", []string{"a/2Ez-ss"},
+		},
 		{
 			`fields: "text"`, `text: "` + strings.Repeat("A", 4097) + `"`, "text(3) string ESC ignoring case",
 			"30F6E0797A7924DA", []string{"#480623959a661b81089a7b003d4a6206965e06fba7c95f77a984a4dcb774c978"},

@@ -11,7 +11,10 @@ func TestTooManyLost(t *testing.T) {
 	for _, c := range []struct {
 		lost, accepted uint64
 		want           bool
-	}{{0, 0, false}, {9, 9, false}, {10, 10, true}, {10, 33, true}, {10, 34, false}, {30, 100, true}, {29, 100, false}} {
+	}{
+		{0, 0, false}, {9, 9, false}, {10, 10, true},
+		{10, 33, true}, {10, 34, false}, {30, 100, true}, {29, 100, false},
+	} {
 		if got := TooManyLost(c.lost, c.accepted); got != c.want {
 			t.Errorf("%d of %d rows are too many: got %t, want %t", c.lost, c.accepted, got, c.want)
 		}

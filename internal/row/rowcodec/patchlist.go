@@ -141,8 +141,8 @@ func (n *node) hasNull() bool {
 	return n.kind() == 'n' || slices.ContainsFunc(n.children, (*node).hasNull)
 }
 
-// confusedLookalike looks among the old elements that are equal but for skipped members. It returns the index of one if some
-// of them were removed or moved, and copies don't show which. Otherwise it returns -1.
+// confusedLookalike looks among the old elements that are equal but for skipped members. It returns the index of one if
+// some of them were removed or moved, and copies don't show which. Otherwise it returns -1.
 func (a *alignment) confusedLookalike() int {
 	kept := map[uint64]int{}
 	for i, c := range a.old {

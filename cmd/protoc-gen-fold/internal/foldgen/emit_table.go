@@ -33,7 +33,8 @@ func (e *emitter) types(g *jen.Group) {
 		g.Add(e.id("*Writer")).Struct(jen.Op("*").Add(e.keyedValue(e.writerType())))
 	}
 
-	e.describe(g, "*Row is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.")
+	e.describe(g,
+		"*Row is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.")
 	g.Add(e.id("*Row")).Op("=").Add(e.keyedValue("Row"))
 	e.describe(g, "*Rows yields each *Row with an error, which you must check.")
 	g.Add(e.id("*Rows")).Op("=").Add(e.keyedValue("Rows"))

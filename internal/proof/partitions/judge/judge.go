@@ -110,7 +110,7 @@ func (j *judge) checkOutcome(c *Call) {
 	case want == 0:
 	case n > 0 && (n < want || revs[n-1]-revs[0] != uint64(n-1)):
 		j.report(Torn, "%v; it is at the revisions %v, want %d in a row", c, revs, want)
-	case c.Outcome == OK && (n == 0 || revs[n-1] > c.Rev || revs[n-1] < c.Rev && !c.Verb.mayReturnLater()):
+	case c.Outcome == OK && (n == 0 || revs[n-1] > c.Rev || (revs[n-1] < c.Rev && !c.Verb.mayReturnLater())):
 		j.report(Lost, "%v; it has returned %d, and is at the revisions %v", c, c.Rev, revs)
 	}
 	if n > 0 && c.Outcome != OK && c.Outcome != Unknown {

@@ -66,12 +66,11 @@ func (k *erasingSink) recordErasing(ctx context.Context, secrets rowcodec.Secret
 	}
 	for i, filter := range secrets {
 		if !k.first.Open && !slices.Contains(before, filter) {
-			k.stageSecret(i, erase.Prefix(store.AppendKey(nil, store.SpaceData, secrets.Prefix(i))))
+			k.stageAllSecrets(i)
 		}
 	}
 	err = k.store.Apply(ctx, &store.Batch{Ops: []store.Op{layout.ErasingOp(secrets)}}, k.store.Cursor())
-	unwritable := errors.Is(err, store.ErrDiskFull) || errors.Is(err, store.ErrReadOnly)
-	if unwritable && len(before) == 0 { // the node can serve, and its next start tries again
+	if isUnwritable(err) && len(before) == 0 { // the node can serve, and its next start tries again
 		return nil
 	}
 	return err
@@ -81,6 +80,16 @@ func (k *erasingSink) recordErasing(ctx context.Context, secrets rowcodec.Secret
 func (k *erasingSink) stageSecret(filter int, rows erase.Span) {
 	k.queue.Stage(erase.Urgent, rows)
 	k.queue.Stage(erase.Urgent, erase.Prefix(store.AppendKey(nil, store.SpaceIndex, k.secrets.Prefix(filter))))
+}
+
+// stageAllSecrets is stageSecret for all rows of the filter.
+func (k *erasingSink) stageAllSecrets(filter int) {
+	k.stageSecret(filter, erase.Prefix(store.AppendKey(nil, store.SpaceData, k.secrets.Prefix(filter))))
+}
+
+// isUnwritable reports whether err comes from a store that takes no writes, but can still be read.
+func isUnwritable(err error) bool {
+	return errors.Is(err, store.ErrDiskFull) || errors.Is(err, store.ErrReadOnly)
 }
 
 // isUnused reports whether a store is known to have no cursor and no rows.
@@ -189,7 +198,7 @@ func (f *Fold) eraseSecretsAtRepairs(cfg *follower.Config) {
 		}
 		if u.Reloads && !wasReloading && u.Cursor.SeenEvicting {
 			for i := range k.secrets {
-				k.stageSecret(i, erase.Prefix(store.AppendKey(nil, store.SpaceData, k.secrets.Prefix(i))))
+				k.stageAllSecrets(i)
 			}
 		}
 		wasReloading = u.Reloads

@@ -33,11 +33,16 @@ func (c *candidate) checkLeadersScope(leader []string) error {
 			Op: "campaign", Setting: "Scope",
 			Detail: fmt.Sprintf("the leader reconciles table %s only under %s, so nobody reconciles this node's %s",
 				t.Name, strings.Join(others, ","), strings.Join(own, ",")),
-			Advice: fmt.Sprintf("hold an election for each scope, by passing Elect a name such as %q",
-				c.Name+"/"+own[0]),
+			Advice: scopedElectionHint(c.Name, own[0]),
 		}
 	}
 	return nil
+}
+
+// scopedElectionHint suggests a name for the election among the nodes with a prefix. name is "" for Lead.
+func scopedElectionHint(name, prefix string) string {
+	return fmt.Sprintf("hold an election for each scope, by passing Elect a name such as %q",
+		strings.TrimPrefix(name+"/"+prefix, "/"))
 }
 
 // noteReconcile tells the other candidates if a leader's work, whose context is ctx, reconciles a part of a table.

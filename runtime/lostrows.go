@@ -2,7 +2,6 @@ package fold
 
 import (
 	"context"
-	"errors"
 	"sync/atomic"
 
 	"github.com/typedfold/fold/internal/row/migrate"
@@ -72,7 +71,7 @@ func (l *lostRows) load(ctx context.Context) error {
 	}
 
 	err = s.Apply(ctx, &store.Batch{Ops: []store.Op{migrate.LostOp(message, 0)}}, s.Cursor())
-	if errors.Is(err, store.ErrDiskFull) || errors.Is(err, store.ErrReadOnly) {
+	if isUnwritable(err) {
 		return nil // the node can serve, and its next start tries again
 	}
 	return err

@@ -3,11 +3,13 @@
 package main
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/typedfold/fold"
+	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/testkit"
 	matchedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/matched/v1"
 	"github.com/typedfold/fold/internal/testkit/natstest"
@@ -165,5 +167,29 @@ func TestNoPathChangesADeadlineByAccident(t *testing.T) {
 					err, after.Expires, before.Expires, path.deadline)
 			}
 		})
+	}
+}
+
+// A rival takes the value while the command waits for its confirmation. A refusal then may follow stored parts.
+func TestOnlyAnEarlyRefusalSaysThatNothingWasWritten(t *testing.T) {
+	w := newGateWorld(t, natskv.BucketConfig{})
+	good := w.put(&matchedv1.Client{Host: "own.example", Token: "x"})
+	w.put(&matchedv1.Client{Host: "own.example", Token: "own"})
+	env := map[string]string{"NATS_URL": w.srv.URL(), "FOLD_SCHEMA": w.path("proto")}
+	args := []string{"revert", w.path("store"), "Client", "host=own.example", "--to", fmt.Sprint(good.Seq())}
+	takeValue := onRead(func() { w.put(&matchedv1.Client{Host: "rival.example", Token: "x"}) })
+
+	const (
+		early = "nothing was written; to store the duplicate anyway, add --allow-duplicates"
+		late  = "that row was not written; to store the duplicate anyway, add --allow-duplicates"
+	)
+	r := runProgram(t, &program{keyboard: takeValue}, env, args)
+	if r.code != cli.ExitFailed || !strings.Contains(r.err, late) || strings.Contains(r.err, "nothing was written") {
+		t.Errorf("during the write: got the exit code %d and %q, want a failure with %q", r.code, r.err, late)
+	}
+
+	r = run(t, env, append(args, "--yes")...)
+	if r.code != cli.ExitFailed || !strings.Contains(r.err, early) {
+		t.Errorf("before the write: got the exit code %d and %q, want a failure with %q", r.code, r.err, early)
 	}
 }

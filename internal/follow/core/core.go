@@ -40,6 +40,23 @@ func SetStrict(f Fold) { f.parts().strict.Store(true) }
 // IsStrict reports whether [SetStrict] was called for the fold.
 func IsStrict(f Fold) bool { return f.parts().strict.Load() }
 
+// Holdings is embedded by a fold, as Parts is. H is runtime.Held, which this layer can't import.
+type Holdings[H any] struct {
+	each func(keys []string, visit func(i int, held H)) error
+}
+
+func (h *Holdings[H]) holdings() *Holdings[H] { return h }
+
+// NewHoldings returns the Holdings for which [EachHeld] calls each.
+func NewHoldings[H any](each func(keys []string, visit func(i int, held H)) error) Holdings[H] {
+	return Holdings[H]{each}
+}
+
+// EachHeld calls visit with what the fold holds for each key, as of one moment.
+func EachHeld[H any](f interface{ holdings() *Holdings[H] }, keys []string, visit func(i int, held H)) error {
+	return f.holdings().each(keys, visit)
+}
+
 // Plan is embedded by the builder of a fold, as Parts is by the fold.
 type Plan struct{ hasPeers bool }
 

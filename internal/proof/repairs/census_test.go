@@ -173,7 +173,6 @@ func TestAuditFindsARewindAmongManyKeys(t *testing.T) {
 	rig.WaitEnded(t, tb)
 	status := tb.Fold.Status()
 	if !errors.Is(tb.Fold.Err(), runtime.ErrLogRewound) || status.Audit == nil || !status.Audit.Rewound {
-		t.Errorf("stopped with %v after the audit %+v, want a rewind that the audit has found",
-			tb.Fold.Err(), status.Audit)
+		t.Errorf("stopped with %v after the audit %+v, want a rewind that the audit has found", tb.Fold.Err(), status.Audit)
 	}
 }

@@ -43,8 +43,8 @@ func TestFormatOfExports(t *testing.T) {
 		{"the header with a part's number", partHeader, "Fold-Part"},
 		{"the groups for offers and pages", offersGroup + " " + pagesGroup, "offers pages-"},
 		{"the header with an asker's log, and a keeper's reply", logHeader + " " + keepsEvicted, "Fold-Log kept"},
-		{"the question for holders", natsperm.HolderAsk("edge"), "_FOLD.edge.holders"},
-		{"a holder's reply subject", natsperm.HolderReply("edge"), "_FOLD.edge.holding."},
+		{"the question for survivors", natsperm.SurvivorAsk("edge"), "_FOLD.edge.holders"},
+		{"a survivor's reply subject", natsperm.SurvivorReply("edge"), "_FOLD.edge.holding."},
 	} {
 		testkit.Released(t, c.format, c.got, c.want)
 	}
@@ -148,7 +148,8 @@ func TestFormatOfMarkers(t *testing.T) {
 	} {
 		stored, err := bucket.Get(ctx, prefix+key)
 		if err != nil {
-			t.Fatalf("no marker is under its released key %q, but one is under %q: %v", key, markerKey(r.log, marker), err)
+			t.Fatalf("no marker is under its released key %q, but one is under %q: %v",
+				key, markerKey(r.log, marker), err)
 		}
 		testkit.Released(t, "the value of "+key, stored.Value(), want)
 	}

@@ -44,6 +44,8 @@ type search struct {
 	// leftMarks has the number of unconfirmed rows after the pass with each kind of peer, for the loss up to asOf.
 	leftMarks map[string]uint64
 	asOf      uint64
+	// passed has the prefixes of the finished passes.
+	passed []string
 }
 
 // noteOffer records only the first offer, so that a peer that lags for good does not hold a new store for good.
@@ -198,7 +200,7 @@ func (x *filler) kindOf(peer source) string {
 	return fmt.Sprint(peer.Doubt(), peer.Confirmation.Revision, x.covered(peer.Offer))
 }
 
-// isOfUse reports whether the store would have less doubt after a pass with a peer.
+// isOfUse reports whether the store would have less doubt or more rows after a pass with a peer.
 func (x *filler) isOfUse(a *follower.Attempt, peer source) bool {
 	prefixes := x.covered(peer.Offer)
 	if len(prefixes) == 0 || !x.wants(a) {
@@ -208,7 +210,15 @@ func (x *filler) isOfUse(a *follower.Attempt, peer source) bool {
 		return true
 	}
 
+	// Gaps are only a bound. A peer that has the same ones as a new store may still have received rows within them.
 	s := x.f.Status()
+	isUnasked := func(prefix string) bool {
+		return a.Over(prefix).Before != 0 && !slices.Contains(x.search.passed, prefix)
+	}
+	if !s.Resumed && slices.ContainsFunc(prefixes, isUnasked) {
+		return true
+	}
+
 	mayConfirm := (s.Unconfirmed > 0 || s.UnmarkedTo != 0) && !peer.Unconfirmed
 	left, wasTried := x.search.leftMarks[x.kindOf(peer)]
 	return peer.old == nil && (mayConfirm || a.EndsPurgeSeen(peer.Offer)) && (!wasTried || s.Unconfirmed > left)
@@ -244,6 +254,7 @@ func (x *filler) takeFrom(ctx context.Context, a *follower.Attempt, peer source,
 
 	s.dropPass()
 	x.passes.Add(1)
+	s.passed = slices.Compact(slices.Sorted(slices.Values(slices.Concat(s.passed, prefixes))))
 	s.leftMarks[x.kindOf(peer)] = x.f.Status().Unconfirmed
 	x.Logger.Info("fold: got the evicted rows from a peer", "bucket", x.Bucket, "written_rows", p.pass.Written,
 		"deleted_rows", p.pass.Deleted, "took", time.Since(p.began).Round(time.Millisecond))

@@ -54,6 +54,23 @@ func TestFirstNodeOfAYoungBucket(t *testing.T) {
 	}
 }
 
+// With TTLs, any revision may have been evicted. So both nodes begin with the same gaps, but only one has seen the row.
+func TestNewNodeTakesTheRowsOfAPeerWithTheSameDoubt(t *testing.T) {
+	config := fold.BucketConfig{MaxAge: ageLimit}
+	playSteps(t, scenario{config: config, noArtifacts: true}, func(f *fleet) {
+		f.configure(func(c *jetstream.StreamConfig) { c.AllowMsgTTL = true })
+		f.put(tableKey(0))
+		f.pause(ageLimit + time.Second)
+		f.put(tableKey(1))
+		f.add("a", originBucket)
+		f.pause(ageLimit + time.Second)
+
+		if rows := f.rows(f.add("b", originBucket)); len(rows) != 1 {
+			f.fail("the new node has the rows %v, want the one that its peer has", rows)
+		}
+	})
+}
+
 func TestNewNodeOpensBesideABusyKey(t *testing.T) {
 	config := fold.BucketConfig{MaxAge: ageLimit, MaxBytes: 64 << 20, MaxValueSize: valueLimit, DiscardOld: true}
 	playSteps(t, scenario{config: config}, func(f *fleet) {

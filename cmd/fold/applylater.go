@@ -76,7 +76,7 @@ func (w applied) isOverwritten(t *tables.Table, key string, last *plan.Stored, m
 		return false
 	case last.Op == kv.OpPurge:
 		return true
-	case last.Op == kv.OpDelete:
+	case last.Op == kv.OpDelete && !last.IsBurial:
 		return !has(appliedDelete)
 	case !last.Exists():
 		return !has(appliedDelete) && !has(appliedTTL) && !mayBeEvicted

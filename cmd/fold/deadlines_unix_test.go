@@ -215,6 +215,31 @@ func TestAServersCrashRevivesNoExpiredRow(t *testing.T) {
 	}
 }
 
+func TestAWrongTTLCanBeUndoneAfterTheRowHasExpired(t *testing.T) {
+	for _, way := range []string{"revert", "undo file"} {
+		t.Run(way, func(t *testing.T) {
+			w := newGateWorld(t, natskv.BucketConfig{})
+			good := fmt.Sprint(w.put(noted("permanent")).Seq())
+			rows := w.file("rows.yaml", "Client: [{host: own.example, token: x, note: retiring, $ttl: 1s}]")
+			testkit.Must(t, w.fold("apply", "--yes", "-f", rows, "--undo", w.path("undo.yaml"), "--author", "job"))
+			isBuried := func() bool { return w.last(noted("")).Op == kv.OpDelete }
+			testkit.Eventually(t, "the node deletes the key", isBuried)
+			testkit.Released(t, "the author of a burial", w.last(noted("")).Author, "fold: expiry")
+			testkit.Must(t, w.db.Sync(w.ctx))
+
+			if way == "revert" {
+				testkit.Must(t, w.fold("revert", w.path("store"), "Client", "--to", good, "--by", "job", "--yes"))
+			} else {
+				testkit.Must(t, w.fold("apply", "--yes", "-f", w.path("undo.yaml")))
+			}
+			row, found := w.served(noted(""))
+			if !found || row.Value.GetNote() != "permanent" || !row.Expires.IsZero() {
+				t.Errorf("got the row %v, which expires at %v; want the permanent one", row.Value, row.Expires)
+			}
+		})
+	}
+}
+
 func TestARowThatExpiredWhileANodeWasAwayGoesUnderAFence(t *testing.T) {
 	testkit.Long(t)
 	w := newGateWorld(t, natskv.BucketConfig{})

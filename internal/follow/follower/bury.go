@@ -223,6 +223,7 @@ func (f *Follower) bury(ctx context.Context, key string, row grave) error {
 	if isLater || f.Logs().Bucket != row.log {
 		return nil
 	}
-	_, err = b.Delete(ctx, key, kv.DeleteOptions{At: bucket.WhileEvicted(kv.BatchDelete, last.Version)})
+	at := bucket.WhileEvicted(kv.BatchDelete, last.Version)
+	_, err = b.Delete(bucket.AsBurial(ctx), key, kv.DeleteOptions{At: at})
 	return err
 }

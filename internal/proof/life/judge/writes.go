@@ -1,12 +1,14 @@
 package judge
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/typedfold/fold/internal/proof/life/record"
 )
 
-// updatesFormAChain checks that no value of the counter lies between an Update and the revision that it required.
+// updatesFormAChain checks that no value of the counter lies between a conditional write and the value that it
+// required.
 func updatesFormAChain(h *history, result *Result) {
 	var revisions []uint64
 	for v, rev := range h.stored {
@@ -16,14 +18,16 @@ func updatesFormAChain(h *history, result *Result) {
 	}
 	slices.Sort(revisions)
 	for _, call := range h.byKind[record.Write] {
-		if call.Err != "" || call.Revision == 0 {
+		required := cmp.Or(call.Revision, h.stored[value{record.CounterKey, call.Replaced}])
+		isConditional := call.Revision != 0 || call.Replaced != ""
+		if call.Err != "" || !isConditional || required == 0 {
 			continue
 		}
 		result.Cases++
 		rev := call.Wrote[0].Rev
-		if i, _ := slices.BinarySearch(revisions, rev); i > 0 && revisions[i-1] != call.Revision {
-			result.fail("%s %s: an Update at revision %d was stored as %d, and replaced %d",
-				clock(call.End), call.Process, call.Revision, rev, revisions[i-1])
+		if i, _ := slices.BinarySearch(revisions, rev); i > 0 && revisions[i-1] != required {
+			result.fail("%s %s: a write at revision %d was stored as %d, and replaced %d",
+				clock(call.End), call.Process, required, rev, revisions[i-1])
 		}
 	}
 }

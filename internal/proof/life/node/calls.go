@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,7 +23,7 @@ func (n *node) keepCalling(ctx context.Context, random *rand.Rand) {
 	busyKey := func() string { return record.BusyKeys[random.IntN(len(record.BusyKeys))] }
 	for pause(ctx, time.Duration(random.Int64N(int64(longestPause)))) && !n.quiet.Load() {
 		ctx, cancel := context.WithTimeout(ctx, callTimeout)
-		switch choice := random.IntN(23); {
+		switch choice := random.IntN(27); {
 		case choice < 3 || n.Role == record.Reader:
 			n.sync(ctx)
 		case choice < 10:
@@ -35,6 +36,14 @@ func (n *node) keepCalling(ctx context.Context, random *rand.Rand) {
 			n.update(ctx)
 		case choice < 22:
 			_ = n.changePairs(ctx, random) // it may fail while a server is faulty; the views show what was stored
+		case choice < 24:
+			n.mutate(ctx)
+		case choice < 26:
+			// The lock is of another bucket, and may fail while a server is faulty.
+			_ = n.tunnels.Lock(ctx, "counter", leaderTTL, func(ctx context.Context) error {
+				n.transact(ctx)
+				return nil
+			})
 		default:
 			n.createAndDelete(ctx, random.IntN(briefKeys))
 		}
@@ -106,6 +115,50 @@ func (n *node) update(ctx context.Context) {
 	rev, err := n.edge.Tables.Item.Update(ctx, value, old.Rev)
 	call.Wrote = []record.Row{{Key: record.CounterKey, Rev: rev.Seq(), Stamp: value.Stamp}}
 	call.Refused = errors.Is(err, fold.ErrConflict)
+	n.finish(call, err)
+}
+
+var errNoCounter = errors.New("the counter has no row")
+
+// mutate replaces the counter, and records the value that its function has seen last.
+func (n *node) mutate(ctx context.Context) {
+	value, call := item(record.CounterKey, n.stamp()), record.Record{Kind: record.Write, Start: time.Now()}
+	key := lifev1fold.ItemKey{Group: value.Group, ID: value.Id}
+	rev, err := n.edge.Tables.Item.Mutate(ctx, key, func(old *lifev1.Item, exists bool) (*lifev1.Item, error) {
+		if !exists {
+			return nil, errNoCounter
+		}
+		call.Replaced, old.Stamp = old.Stamp, value.Stamp
+		return old, nil
+	})
+	call.Wrote = []record.Row{{Key: record.CounterKey, Rev: rev.Seq(), Stamp: value.Stamp}}
+	n.finish(call, err)
+}
+
+// transact is mutate as a transaction, which also reads a busy row.
+func (n *node) transact(ctx context.Context) {
+	value, call := item(record.CounterKey, n.stamp()), record.Record{Kind: record.Write, Start: time.Now()}
+	items, key := n.edge.Tables.Item, lifev1fold.ItemKey{Group: value.Group, ID: value.Id}
+	busy := item(record.BusyKeys[0], "")
+	var last *fold.Batch
+	err := n.edge.Transact(ctx, func(ctx context.Context, b *fold.Batch) error {
+		if _, _, err := items.GetIn(ctx, b, lifev1fold.ItemKey{Group: busy.Group, ID: busy.Id}); err != nil {
+			return err
+		}
+		old, exists, err := items.GetIn(ctx, b, key)
+		if err != nil || !exists {
+			return cmp.Or(err, errNoCounter)
+		}
+		last, call.Replaced, old.Stamp = b, old.Stamp, value.Stamp
+		items.PutIn(b, old)
+		return nil
+	})
+
+	call.Wrote = []record.Row{{Key: record.CounterKey, Stamp: value.Stamp}}
+	if last != nil {
+		rev, _ := items.RevIn(last, key)
+		call.Wrote[0].Rev = rev.Seq()
+	}
 	n.finish(call, err)
 }
 

@@ -66,8 +66,10 @@ type Record struct {
 	Revisions []uint64 `json:",omitempty"`
 	Term      string   `json:",omitempty"`
 	Scope     Scope    `json:",omitempty"`
-	View      *View    `json:",omitempty"`
-	Markers   *Markers `json:",omitempty"`
+	// Replaced is the stamp from which a Mutate or a transaction has made its write.
+	Replaced string   `json:",omitempty"`
+	View     *View    `json:",omitempty"`
+	Markers  *Markers `json:",omitempty"`
 	// InMemory marks the start of a process that has no disk.
 	InMemory bool `json:",omitempty"`
 

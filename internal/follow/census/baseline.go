@@ -17,6 +17,8 @@ const (
 	listEvery = 24 * time.Hour
 
 	formatVersion = 1
+	// markerBytes is the size of a stored Marker.
+	markerBytes = 24
 )
 
 // Baseline describes the log at a revision up to which the fold's rows were found to agree with it.
@@ -39,6 +41,25 @@ type Marker struct {
 	Key      uint64
 	Revision uint64
 	UnixNano int64
+}
+
+func appendMarkers(b []byte, markers []Marker) []byte {
+	b = slices.Grow(b, len(markers)*markerBytes)
+	for _, m := range markers {
+		b = binary.BigEndian.AppendUint64(b, m.Key)
+		b = binary.BigEndian.AppendUint64(b, m.Revision)
+		b = binary.BigEndian.AppendUint64(b, uint64(m.UnixNano))
+	}
+	return b
+}
+
+// parseMarkers appends the markers in b, whose length must be a multiple of markerBytes.
+func parseMarkers(markers []Marker, b []byte) []Marker {
+	number := binary.BigEndian.Uint64
+	for m := range slices.Chunk(b, markerBytes) {
+		markers = append(markers, Marker{number(m), number(m[8:]), int64(number(m[16:]))})
+	}
+	return markers
 }
 
 // Hash returns the form in which a baseline remembers a key.
@@ -104,10 +125,8 @@ func (b *Baseline) Record() []byte {
 		Version: formatVersion, Log: b.Log, Listed: b.Listed, At: b.At, Forgotten: b.Forgotten,
 		ForgottenUpTo: b.ForgottenUpTo, ScopeBytes: uint32(len(b.Scope)), Markers: uint32(len(b.Markers)),
 	}
-	// Both types have a fixed size, so neither call fails.
-	record, _ := binary.Append(nil, binary.BigEndian, h)
-	record, _ = binary.Append(append(record, b.Scope...), binary.BigEndian, b.Markers)
-	return record
+	record, _ := binary.Append(nil, binary.BigEndian, h) // it can't fail on a type of fixed size
+	return appendMarkers(append(record, b.Scope...), b.Markers)
 }
 
 // Parse reads a record. It returns false for an empty or damaged one, or one of another version.
@@ -118,14 +137,12 @@ func Parse(record []byte) (b Baseline, ok bool) {
 		return Baseline{}, false
 	}
 	rest := record[n:]
-	if uint64(len(rest)) != uint64(h.ScopeBytes)+uint64(h.Markers)*uint64(binary.Size(Marker{})) {
+	if uint64(len(rest)) != uint64(h.ScopeBytes)+uint64(h.Markers)*markerBytes {
 		return Baseline{}, false
 	}
 
-	b = Baseline{
+	return Baseline{
 		Log: h.Log, Listed: h.Listed, Scope: string(rest[:h.ScopeBytes]), At: h.At,
-		Markers: make([]Marker, h.Markers), Forgotten: h.Forgotten, ForgottenUpTo: h.ForgottenUpTo,
-	}
-	_, err = binary.Decode(rest[h.ScopeBytes:], binary.BigEndian, b.Markers)
-	return b, err == nil
+		Markers: parseMarkers(nil, rest[h.ScopeBytes:]), Forgotten: h.Forgotten, ForgottenUpTo: h.ForgottenUpTo,
+	}, true
 }

@@ -8,7 +8,8 @@
 //
 // The check lists the log from one of the fold's newest messages up to the baseline, here from revision 7. That message
 // is the anchor. The log has it with the same time, so it has not been rewound to before it. From there on, the listing
-// and the fold must agree key by key, which finds a later rewind.
+// must show each row and each marker that the fold has applied, or a later message of its key. That finds a later
+// rewind.
 //
 // Before the anchor, the log can only have lost keys. The fold has received every key that the log has, so each is
 // among its three rows or is the key of a known marker. If the log has four keys, it therefore has all the rows. A
@@ -18,8 +19,9 @@
 //
 // Two coincidences cancel out in the count:
 //
-//   - A rewind does nothing but bring back removed keys, and exactly as many others are purged or counted twice. A key
-//     counts twice if it is written after the baseline has forgotten its marker. The daily listing finds both faults.
+//   - A restore does nothing but bring back keys that had left the log without a lasting marker, and exactly as many
+//     others are purged or counted twice. A key counts twice if it is written after the baseline has forgotten its
+//     marker. No message shows such a restore, so only the daily listing finds both faults.
 //   - A new key is written and purged during a check. That can hide another purge until the next check.
 package census
 
@@ -43,6 +45,9 @@ type Rows interface {
 	Settled() uint64
 	// EachRevision visits the revision of each row, which is 0 if unknown.
 	EachRevision(ctx context.Context, visit func(revision uint64)) error
+	// AppliedMarkers returns the markers without a TTL that the fold has applied, in order. It may omit those up to the
+	// baseline.
+	AppliedMarkers(ctx context.Context) ([]Marker, error)
 	// Row returns the revision and the server time of a key's row, or zeros if it has none.
 	Row(key string) (revision uint64, unixNano int64, err error)
 }
@@ -90,6 +95,9 @@ func Check(ctx context.Context, base Baseline, rows Rows, log Log, limits Limits
 	if err := c.readRows(ctx, limits); err != nil {
 		return Result{}, err
 	}
+	if err := c.readMarkers(ctx); err != nil {
+		return Result{}, err
+	}
 	if _, _, err := c.list(ctx, 0); err != nil {
 		return Result{}, err
 	}
@@ -127,7 +135,7 @@ type check struct {
 	confirmed  []uint64 // the revisions of the recent rows that the listing has shown or replaced; may repeat
 
 	markers  map[uint64]marker // the keys that have a marker up to the cursor, and no row
-	unlisted map[uint64]bool   // those of the baseline from start on that the listing has yet to show or replace
+	unlisted map[uint64]bool   // those from start on that the listing has yet to show or replace
 	missed   map[uint64]bool   // the keys whose last listed message the fold has passed without applying it
 	newer    map[uint64]bool   // the keys that are known only from messages after the cursor
 }
@@ -153,7 +161,7 @@ func (c *check) readRows(ctx context.Context, limits Limits) error {
 	})
 	switch {
 	case err != nil:
-		return fmt.Errorf("read the store: %w", err)
+		return fmt.Errorf("count the rows: %w", err)
 	case foreign > 0 || c.cursor < c.base.At:
 		return fmt.Errorf("the rows or the baseline don't belong to revision %d", c.cursor)
 	case uint64(c.recentRows) > c.rowCount/2+1:
@@ -171,7 +179,21 @@ func (c *check) readRows(ctx context.Context, limits Limits) error {
 
 	earlier, _ := slices.BinarySearch(anchors, c.start)
 	c.recentRows += len(anchors) - earlier
-	for _, m := range c.base.Markers {
+	return nil
+}
+
+// readMarkers takes the markers of the baseline, and those that the fold has applied since.
+func (c *check) readMarkers(ctx context.Context) error {
+	applied, err := c.rows.AppliedMarkers(ctx)
+	if err != nil {
+		return fmt.Errorf("read the store: %w", err)
+	}
+	applied = slices.DeleteFunc(applied, func(m Marker) bool { return m.Revision <= c.base.At })
+
+	for _, m := range slices.Concat(c.base.Markers, applied) {
+		if m.Key == unrecorded {
+			return errManyChanges
+		}
 		c.markers[m.Key] = marker{Marker: m}
 		if m.Revision >= c.start {
 			c.unlisted[m.Key] = true

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"iter"
+	"math"
 	"sync"
 	"time"
 
@@ -14,7 +15,8 @@ import (
 )
 
 // This file connects audits to package census. A first load or an audit yields a baseline, and a later commit stores
-// it. The baseline describes the log, so updates need not change it. A repair may change any row, and removes it.
+// it. The baseline describes the log, so updates need not change it. Only their markers are recorded beside it. A
+// repair may change any row, and removes the baseline.
 
 const (
 	// metaCensus holds the record of a census.Baseline.
@@ -26,6 +28,7 @@ const (
 var (
 	errNoBaseline     = errors.New("no recent listing of this bucket is recorded")
 	errTTLsUnrecorded = errors.New("the TTLs of the rows must be read")
+	errMoreRows       = errors.New("the node has more rows than the bucket has keys")
 )
 
 // baselineChange is a record that has yet to be stored. An empty one removes the stored record.
@@ -33,6 +36,12 @@ type baselineChange struct {
 	record []byte
 	// from is the lowest cursor that it may be committed with.
 	from uint64
+	// at is the baseline's revision. The recorded markers up to it are no longer needed.
+	at uint64
+}
+
+func changeTo(b *census.Baseline, from uint64) *baselineChange {
+	return &baselineChange{record: b.Record(), from: from, at: b.At}
 }
 
 // baselines holds the latest baselineChange until it is committed. It is safe for concurrent use.
@@ -40,6 +49,8 @@ type baselines struct {
 	mu      sync.Mutex
 	pending *baselineChange
 	writing *baselineChange // by the commit in progress
+
+	markers census.Recorder // belongs to the worker
 }
 
 func (b *baselines) set(change *baselineChange) {
@@ -48,18 +59,17 @@ func (b *baselines) set(change *baselineChange) {
 	b.pending = change
 }
 
-func (b *baselines) drop() { b.set(new(baselineChange)) }
+func (b *baselines) drop() { b.set(&baselineChange{at: math.MaxUint64}) }
 
-func (b *baselines) appendOp(ops []store.Op, cursor kv.Cursor) []store.Op {
+// beginCommit returns the change to commit with a cursor, or nil.
+func (b *baselines) beginCommit(cursor uint64) *baselineChange {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.writing = nil
-	if b.pending == nil || cursor.Revision() < b.pending.from {
-		return ops
+	if b.pending != nil && cursor >= b.pending.from {
+		b.writing = b.pending
 	}
-	b.writing = b.pending
-	record := b.writing.record
-	return append(ops, store.Op{Key: store.MetaKey(metaCensus), Value: record, Delete: len(record) == 0})
+	return b.writing
 }
 
 func (b *baselines) committed() {
@@ -79,6 +89,40 @@ func (b *baselines) latest(s store.Getter) ([]byte, error) {
 		return change.record, nil
 	}
 	return store.Meta(s, metaCensus)
+}
+
+// appendCensusOps appends the ops that store a new baseline, and the markers of the flush in progress.
+func (f *Follower) appendCensusOps(ops []store.Op, cursor uint64) (_ []store.Op, err error) {
+	if change := f.baselines.beginCommit(cursor); change != nil {
+		record := change.record
+		ops = append(ops, store.Op{Key: store.MetaKey(metaCensus), Value: record, Delete: len(record) == 0})
+		if ops, err = census.AppendForget(f.ctx, ops, f.cfg.Store, change.at, cursor); err != nil {
+			return ops, err
+		}
+	}
+
+	markers := lastingMarkers(f.flush.batches)
+	if len(markers) == 0 || f.counter(f.log.latest.Load().info) == nil {
+		return ops, nil
+	}
+	return f.baselines.markers.AppendOps(f.ctx, ops, f.cfg.Store, markers)
+}
+
+// lastingMarkers returns the markers without a TTL that the watch has delivered. Those of a first load or a re-list
+// are left to the next baseline.
+func lastingMarkers(batches []*Batch) (markers []census.Marker) {
+	for _, b := range batches {
+		if b.Injected() {
+			continue
+		}
+		for i := range b.Updates {
+			u := &b.Updates[i]
+			if revision := u.Version.Seq(); u.Op.Removes() && u.TTL == 0 && revision > b.ListedTo {
+				markers = append(markers, census.Marker{Key: census.Hash(u.Key), Revision: revision, UnixNano: u.UnixNano})
+			}
+		}
+	}
+	return markers
 }
 
 // counter returns nil if the fold's audits always list a log.
@@ -115,7 +159,7 @@ func (f *Follower) noteLoaded(ow *openWatch, updates []kv.Update, frontier uint6
 	}
 
 	if head := ow.reading.info.Last; frontier >= head {
-		f.baselines.set(&baselineChange{record: ow.baseline.Record(), from: head})
+		f.baselines.set(changeTo(ow.baseline, head))
 		ow.baseline = nil
 	}
 }
@@ -158,10 +202,11 @@ func (a *auditCensus) Check(ctx context.Context, log kv.LogInfo) (rows, listed u
 	defer func() { _ = snap.Close() }()
 
 	scope := f.cfg.Scope
-	stored := censusRows{snap, scope, settled}
+	stored := censusRows{snap: snap, scope: scope, settled: settled}
+	stored.maxRows = log.Subjects + max(stored.Cursor(), log.Last) - log.Last // each later message may add a key
 	result, err := census.Check(ctx, base, stored, censusLog{counter, scope}, census.DefaultLimits())
 	if err == nil {
-		a.next = &baselineChange{record: result.Next.Record()}
+		a.next = changeTo(&result.Next, 0)
 	}
 	return result.Rows, result.Listed, err
 }
@@ -175,7 +220,7 @@ func (a *auditCensus) Listed(k kv.KeyVersion) {
 func (a *auditCensus) Compared() {
 	if a.listing != nil {
 		a.listing.At = min(a.listing.At, a.f.Status().Settled)
-		a.next = &baselineChange{record: a.listing.Record()}
+		a.next = changeTo(a.listing, 0)
 	}
 }
 
@@ -184,6 +229,8 @@ type censusRows struct {
 	snap    store.Snapshot
 	scope   kv.Scope
 	settled uint64
+	// maxRows ends a scan early. A node may keep far more evicted rows than its bucket has keys.
+	maxRows uint64
 }
 
 func (r censusRows) Settled() uint64 { return r.settled }
@@ -196,8 +243,12 @@ func (r censusRows) EachRevision(ctx context.Context, visit func(uint64)) error 
 	if r.scope.IsAll() {
 		prefixes = []string{""}
 	}
+	var rows uint64
 	for _, prefix := range prefixes {
 		err := store.EachValue(ctx, r.snap, store.AppendKey(nil, store.SpaceData, prefix), func(_, value []byte) error {
+			if rows++; rows > r.maxRows {
+				return errMoreRows
+			}
 			record, err := store.ParseRecord(value)
 			visit(record.Version.Seq())
 			return err
@@ -207,6 +258,10 @@ func (r censusRows) EachRevision(ctx context.Context, visit func(uint64)) error 
 		}
 	}
 	return nil
+}
+
+func (r censusRows) AppliedMarkers(ctx context.Context) ([]census.Marker, error) {
+	return census.ReadApplied(ctx, r.snap)
 }
 
 func (r censusRows) Row(key string) (revision uint64, unixNano int64, err error) {

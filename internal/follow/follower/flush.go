@@ -120,7 +120,9 @@ func (f *Follower) apply(flush machine.Flush) (err error) {
 		return fmt.Errorf("read the store's records: %w", err)
 	}
 	ops = f.flush.stored.appendOps(ops, f.flush.want)
-	ops = f.baselines.appendOp(ops, flush.Cursor)
+	if ops, err = f.appendCensusOps(ops, flush.Cursor.Revision()); err != nil {
+		return fmt.Errorf("read the records of delete markers: %w", err)
+	}
 	ops = f.appendTransient(ops, b.Updates, flush.Cursor)
 	if f.cfg.Deriver == nil {
 		if ops, err = f.notes.appendOps(ops, f.cfg.Store, f.cfg.Tables, f.flush.batches); err != nil {

@@ -1,12 +1,20 @@
 package repairs
 
 import (
+	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
 	"testing"
 
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/follow/census"
+	"github.com/typedfold/fold/internal/nats/natsperm"
 	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
@@ -24,6 +32,9 @@ type censusBucket struct {
 	*rig.Live
 	t     *testing.T
 	scope kv.Scope
+	// If they are not nil, the node uses these instead of the test's bucket and a quiet logger.
+	nodeBucket *natskv.Bucket
+	logger     *slog.Logger
 }
 
 // audit starts the node, and returns the report of its first audit. routes has pairs of a domain and its wanted value.
@@ -47,11 +58,12 @@ func (b *censusBucket) audit(routes ...string) *runtime.RepairReport {
 func (b *censusBucket) start(o runtime.RepairOptions) *rig.Tables {
 	b.t.Helper()
 	var tb *rig.Tables
-	options := runtime.Options{Repair: o, Scope: b.scope, Logger: rig.Quiet}
+	bucket := cmp.Or(b.nodeBucket, b.Bucket)
+	options := runtime.Options{Repair: o, Scope: b.scope, Logger: cmp.Or(b.logger, rig.Quiet)}
 	if b.scope.IsAll() {
-		tb = b.Node(b.t, "node", rig.StartOptions{Fold: options})
+		tb = rig.Start(b.t, bucket, b.Store(b.t, "node"), rig.StartOptions{Fold: options})
 	} else { // the other tables are outside the scope
-		builder := runtime.NewBuilder(b.Bucket, b.Store(b.t, "node"), options)
+		builder := runtime.NewBuilder(bucket, b.Store(b.t, "node"), options)
 		tb = &rig.Tables{Routes: testkit.Value(ft.RegisterRoute(builder))}
 		tb.Fold = testkit.Value(builder.Start(b.t.Context()))
 		b.t.Cleanup(func() { _ = tb.Fold.Close() })
@@ -83,6 +95,12 @@ func (b *censusBucket) purge(domain string) {
 	b.t.Helper()
 	subject := "$KV.*." + rig.RouteKey("t", domain).String()
 	testkit.Must(b.t, b.Stream(b.t).Purge(b.t.Context(), jetstream.WithPurgeSubject(subject)))
+}
+
+func (b *censusBucket) recordedMarkers() []census.Marker {
+	s := b.Store(b.t, "node")
+	defer func() { testkit.Must(b.t, s.Close()) }()
+	return testkit.Value(census.ReadApplied(b.t.Context(), s))
 }
 
 func eachCensusBucket(t *testing.T, test func(*testing.T, *censusBucket)) {
@@ -133,6 +151,18 @@ func TestAuditListsOnlyWhatHasChanged(t *testing.T) {
 		b.Put(t, "burst7", "2")
 		b.Del(t, "again")
 		b.wantCounted("a key that was deleted and written again", "again", "", "burst7", "2")
+
+		for _, domain := range []string{"burst7", "burst8", "burst9"} {
+			b.Del(t, domain)
+		}
+		b.overwrite()
+		b.start(auditNever).Close(t)
+		rewritten := b.Put(t, "burst7", "3")
+		b.Del(t, "burst8")
+		b.wantCounted("applied deletes that were replaced", "burst7", "3", "burst8", "", "burst9", "")
+		if markers := b.recordedMarkers(); len(markers) > 0 && markers[0].Revision < rewritten {
+			t.Errorf("after the audit, the store records the markers %v, want none before %d", markers, rewritten)
+		}
 	})
 }
 
@@ -154,25 +184,124 @@ func TestAuditListsAllKeysOnceOneIsGone(t *testing.T) {
 	})
 }
 
-// A rewind changes no count. The node's samples can't show it either, since their revisions are overwritten again.
+// A node may keep millions of rows of a small bucket, and each audit would read them all.
+func TestCensusStopsReadingAtMoreRowsThanKeys(t *testing.T) {
+	natstest.Virtual(t, func(t *testing.T) {
+		b := &censusBucket{Live: rig.NewLive(t, rig.Backends[0], natskv.BucketConfig{}), t: t}
+		b.Burst(t, 0, censusRows, "1")
+		b.start(auditNever).Close(t)
+		b.purge("burst7")
+		b.purge("burst8")
+		b.overwrite()
+
+		const want = "more rows than the bucket has keys"
+		if got := fmt.Sprint(b.audit("burst7", "").Decisions); !strings.Contains(got, want) {
+			t.Errorf("the audit decided %s, want the reason %q", got, want)
+		}
+	})
+}
+
+// These rewinds change no count. Nor can the node's samples show them, since their revisions are overwritten again.
 func TestAuditFindsARewindAmongManyKeys(t *testing.T) {
 	t.Parallel()
-	l := rig.NewLive(t, rig.Backends[0], natskv.BucketConfig{})
-	b := &censusBucket{Live: l, t: t}
-	l.Burst(t, 0, censusRows, "1")
-	saved := save(t, l)
-	b.start(auditNever).Close(t)
-	l.Put(t, "burst7", "lost")
-	b.overwrite()
-	l.Visit(t, "node", rig.StartOptions{Fold: runtime.Options{Repair: auditNever}})
+	for name, c := range map[string]struct{ lost, afterwards func(*censusBucket) }{
+		"an overwrite": {
+			lost:       func(b *censusBucket) { b.Put(b.t, "burst7", "lost") },
+			afterwards: func(*censusBucket) {},
+		},
+		"a delete, beside a purge": {
+			lost:       func(b *censusBucket) { b.Del(b.t, "burst7") },
+			afterwards: func(b *censusBucket) { b.purge("burst8") },
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			l := rig.NewLive(t, rig.Backends[0], natskv.BucketConfig{})
+			b := &censusBucket{Live: l, t: t}
+			l.Burst(t, 0, censusRows, "1")
+			saved := save(t, l)
+			b.start(auditNever).Close(t)
+			c.lost(b)
+			b.overwrite()
+			b.start(auditNever).Close(t)
 
-	lose(t, l, saved)
-	b.overwrite()
-	b.overwrite()
-	tb := l.Node(t, "node", rig.StartOptions{Fold: runtime.Options{Repair: auditSoon}})
-	rig.WaitEnded(t, tb)
-	status := tb.Fold.Status()
-	if !errors.Is(tb.Fold.Err(), runtime.ErrLogRewound) || status.Audit == nil || !status.Audit.Rewound {
-		t.Errorf("stopped with %v after the audit %+v, want a rewind that the audit has found", tb.Fold.Err(), status.Audit)
+			lose(t, l, saved)
+			c.afterwards(b)
+			b.overwrite()
+			b.overwrite()
+			tb := l.Node(t, "node", rig.StartOptions{Fold: runtime.Options{Repair: auditSoon}})
+			testkit.Eventually(t, "an audit", func() bool { return tb.Fold.Status().Audit != nil })
+			if audit := tb.Fold.Status().Audit; !audit.Rewound {
+				t.Fatalf("the first audit is %+v, want a rewind", audit)
+			}
+			rig.WaitEnded(t, tb)
+			if err := tb.Fold.Err(); !errors.Is(err, runtime.ErrLogRewound) {
+				t.Errorf("stopped with %v, want a rewind", err)
+			}
+		})
 	}
+}
+
+// The node has only the role reader. Neither its connection nor its log may report a fault.
+func TestServersCountKeysOnThreeReplicas(t *testing.T) {
+	t.Parallel()
+	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
+		reader := natsperm.User{Buckets: []string{"test"}, Roles: []natsperm.Role{natsperm.Reader}, InboxPrefix: "_INBOX"}
+		allow := string(testkit.Value(json.Marshal(testkit.Value(reader.ShortPermissions()))))
+		cluster := natstest.NewProcesses(t, v, 3, fmt.Sprintf(
+			"authorization {users: [{user: admin, password: p}, {user: reader, password: p, permissions: %s}]}\n"+
+				"no_auth_user: admin", strings.ReplaceAll(allow, `\u003e`, ">")))
+
+		// Both clients use the leader, which stays.
+		config := natskv.BucketConfig{Replicas: 3}
+		rig.OpenBucket(t, rig.Connect(t, cluster.URL(), natskv.ConnectOptions{}), config)
+		leader := testkit.Value(cluster.Leader("KV_test"))
+		js := rig.Connect(t, leader.URL(), natskv.ConnectOptions{})
+		bucket := rig.OpenBucket(t, js, config)
+		nc := testkit.Value(leader.Connect(nats.UserInfo("reader", "p"),
+			nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) { t.Errorf("the reader got: %v", err) })))
+		t.Cleanup(nc.Close)
+		readerBucket := testkit.Value(natskv.Bind(t.Context(), testkit.Value(jetstream.New(nc)), "test", config))
+
+		log := testkit.NewLog(t, "the nodes")
+		var nodes []*censusBucket
+		for _, scope := range []kv.Scope{kv.AllKeys(), testkit.Value(kv.Prefixes("route.t.", "route.u."))} {
+			nodes = append(nodes, &censusBucket{
+				Live: &rig.Live{Backend: rig.Backends[0], JS: js, Bucket: bucket, Config: config, Dir: t.TempDir()},
+				t:    t, scope: scope, nodeBucket: readerBucket,
+				logger: slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelWarn})),
+			})
+		}
+		writer := nodes[0]
+		writer.Burst(t, 0, censusRows, "1")
+		writer.PutRaw(t, "route.v.other", rig.Marshal(t, rig.Route("v", "other", "1")))
+		syncer := writer.Node(t, "syncer", rig.StartOptions{})
+		testkit.Must(t, syncer.Fold.Sync(t.Context())) // its marker is a key, but no row
+		syncer.Close(t)
+		for _, node := range nodes {
+			node.start(auditNever).Close(t)
+		}
+
+		writer.Del(t, "burst6")
+		writer.Put(t, "new", "1")
+		for _, node := range nodes {
+			node.wantCounted("with all replicas", "burst6", "", "new", "1")
+		}
+		if got := log.String(); got != "" {
+			t.Errorf("the nodes logged %q, want no warning", got)
+		}
+
+		// One replica misses a purge that leaves as many keys as before, and returns just before the audits.
+		lagging := cluster[slices.IndexFunc(cluster, func(p *natstest.Process) bool { return p != leader })]
+		lagging.Stop()
+		writer.purge("burst7")
+		writer.Put(t, "newer", "1")
+		writer.overwrite()
+		testkit.Must(t, lagging.Restart(v))
+		for _, node := range nodes {
+			if r := node.audit("burst7", "", "newer", "1"); r.Listed < censusRows {
+				t.Errorf("scope %v: after a purge, the audit is %+v; want a full listing", node.scope, r)
+			}
+		}
+	})
 }

@@ -34,13 +34,13 @@ func (s censusStamp) unixNano() int64 { return int64(s.era) + 1 }
 
 type censusFold struct {
 	rows            [censusKeys]censusStamp
+	markers         [censusKeys]censusStamp // applied since the baseline
 	cursor, settled uint8
 }
 
 type censusBaseline struct {
 	markers                      [censusKeys]censusStamp
 	at, forgotten, forgottenUpTo uint8
-	isForgotten                  [censusKeys]bool // unknown to the fold
 }
 
 // censusAudit holds what the steps of the running audit have seen.
@@ -58,8 +58,6 @@ type censusState struct {
 	base                   censusBaseline
 	audit                  censusAudit
 	writes, purges, audits uint8
-	// revived means that a rewind has undone a delete or a purge, and countsTwice that a forgotten key was written.
-	revived, countsTwice   bool
 	wrong, recreated, busy bool
 }
 
@@ -74,6 +72,7 @@ type censusWorld struct {
 	baseline                              func(b *census.Baseline, cursor uint64)
 	count                                 func(*bulk.KeyCount)
 	ignoresTimes, oneList, ignoresSettled bool
+	ignoresApplied                        bool
 }
 
 func (w censusWorld) inScope(key uint8) bool { return !w.scoped || key != censusForeign }
@@ -103,12 +102,8 @@ func (w censusWorld) retain(l *simLog, rev uint8) {
 	}
 }
 
-func (w censusWorld) rewind(s *censusState, to uint8) {
-	l := &s.log
-	s.revived = s.purges > 0
-	for _, m := range l.written[to+1 : l.last+1] {
-		s.revived = s.revived || m.deletes()
-	}
+// rewind also undoes the purges.
+func (w censusWorld) rewind(l *simLog, to uint8) {
 	clear(l.written[to+1:])
 	l.last, l.retained, l.era = to, 0, l.era+1
 	for rev := range to {
@@ -126,9 +121,11 @@ func (w censusWorld) deliver(f *censusFold, l *simLog) {
 		return
 	}
 	f.cursor = rev
-	if m := l.written[rev]; m.deletes() {
-		f.rows[m.key()] = censusStamp{}
-	} else if w.inScope(m.key()) {
+	switch m := l.written[rev]; {
+	case !w.inScope(m.key()):
+	case m.deletes():
+		f.rows[m.key()], f.markers[m.key()] = censusStamp{}, censusStamp{rev, m.era()}
+	default:
 		f.rows[m.key()] = censusStamp{rev, m.era()}
 	}
 }
@@ -151,14 +148,13 @@ func (w censusWorld) load(l *simLog) (f censusFold, b censusBaseline) {
 func (w censusWorld) remember(b *censusBaseline, key uint8, marker censusStamp) {
 	if w.forget {
 		b.forgotten, b.forgottenUpTo = b.forgotten+1, max(b.forgottenUpTo, marker.rev)
-		b.isForgotten[key] = true
 	} else {
 		b.markers[key] = marker
 	}
 }
 
 func (w censusWorld) actions(s censusState, out []removalAct) []removalAct {
-	if s.audits == censusAudits || w.concurrent && s.audits == 1 {
+	if s.audits == censusAudits || (w.concurrent && s.audits == 1) {
 		return out
 	}
 	out = append(out, removalAct{Do: "audit"})
@@ -173,7 +169,8 @@ func (w censusWorld) actions(s censusState, out []removalAct) []removalAct {
 			out = append(out, removalAct{"purge", key})
 		}
 	}
-	for to := uint8(1); w.rewinds && s.log.era == 0 && s.audit.step == 0 && to < s.log.last; to++ {
+	mayRewind := w.rewinds && s.log.era == 0 && s.audit.step == 0
+	for to := uint8(1); mayRewind && to < s.log.last; to++ {
 		out = append(out, removalAct{"rewind", to})
 	}
 	return out
@@ -185,12 +182,12 @@ func (w censusWorld) next(was censusState, a removalAct) (censusState, bool) {
 	switch l := &s.log; {
 	case a.Do == "put" || a.Do == "delete":
 		w.write(l, putOrDelete(a.N, a.Do == "delete"))
-		s.writes, s.countsTwice = s.writes+1, s.countsTwice || s.base.isForgotten[a.N]
+		s.writes++
 	case a.Do == "purge" && lastOf(l, a.N) != 0:
 		l.retained &^= messagesOf(l, a.N)
 		s.purges, s.audit.raced = s.purges+1, s.audit.step != 0
 	case a.Do == "rewind":
-		w.rewind(&s, a.N)
+		w.rewind(l, a.N)
 	case a.Do == "deliver" && s.fold.cursor < l.last:
 		w.deliver(&s.fold, l)
 	case a.Do == "audit" && s.fold.cursor <= l.last: // a shorter log is noticed without a check
@@ -242,14 +239,17 @@ func (w censusWorld) check(s *censusState) {
 	for caughtUp.cursor < s.log.last {
 		w.deliver(&caughtUp, &s.log)
 	}
-	cancelsOut := s.revived && (s.purges > 0 || s.countsTwice)
-	s.wrong = caughtUp.rows != loaded.rows && !s.audit.raced && !cancelsOut
+	s.wrong = caughtUp.rows != loaded.rows && !s.audit.raced
 
 	next := s.base
 	next.at, next.markers = uint8(result.Next.At), [censusKeys]censusStamp{}
 	for key := range uint8(censusKeys) {
-		s.recreated = s.recreated || s.base.markers[key].rev != 0 && s.fold.rows[key].rev != 0
-		s.busy = s.busy || key == censusForeign && messagesOf(&s.log, key).lowest() > s.audit.last
+		isRecreated := s.base.markers[key].rev != 0 && s.fold.rows[key].rev != 0
+		isCreatedLate := key == censusForeign && messagesOf(&s.log, key).lowest() > s.audit.last
+		s.recreated, s.busy = s.recreated || isRecreated, s.busy || isCreatedLate
+		if s.fold.markers[key].rev <= next.at {
+			s.fold.markers[key] = censusStamp{}
+		}
 		for _, m := range result.Next.Markers {
 			if m.Key == census.Hash(censusKey(key)) {
 				w.remember(&next, key, censusStamp{uint8(m.Revision), uint8(m.UnixNano - 1)})
@@ -273,18 +273,23 @@ func (v *censusView) time(s censusStamp) int64 {
 	return s.unixNano()
 }
 
+func (v *censusView) inOrder(byKey [censusKeys]censusStamp) (markers []census.Marker) {
+	for rev := uint8(1); rev <= censusRevs; rev++ {
+		for key, m := range byKey {
+			if m.rev == rev {
+				hash := census.Hash(censusKey(uint8(key)))
+				markers = append(markers, census.Marker{Key: hash, Revision: uint64(rev), UnixNano: v.time(m)})
+			}
+		}
+	}
+	return markers
+}
+
 func (v *censusView) baseline() census.Baseline {
 	base := &v.s.base
 	b := census.Baseline{
 		At: uint64(base.at), Forgotten: uint64(base.forgotten), ForgottenUpTo: uint64(base.forgottenUpTo),
-	}
-	for rev := uint8(1); rev <= base.at; rev++ {
-		for key, m := range base.markers {
-			if m.rev == rev {
-				hash := census.Hash(censusKey(uint8(key)))
-				b.Markers = append(b.Markers, census.Marker{Key: hash, Revision: uint64(rev), UnixNano: v.time(m)})
-			}
-		}
+		Markers: v.inOrder(base.markers),
 	}
 	if v.w.baseline != nil {
 		v.w.baseline(&b, v.Cursor())
@@ -308,6 +313,13 @@ func (v *censusView) EachRevision(_ context.Context, visit func(uint64)) error {
 		}
 	}
 	return nil
+}
+
+func (v *censusView) AppliedMarkers(context.Context) ([]census.Marker, error) {
+	if v.w.ignoresApplied {
+		return nil, nil
+	}
+	return v.inOrder(v.s.audit.snapshot.markers), nil
 }
 
 func (v *censusView) Row(key string) (revision uint64, unixNano int64, err error) {
@@ -407,6 +419,8 @@ func censusMutations() (all []modelcheck.Mutation) {
 	add("a scope is counted at the last revision",
 		censusWorld{purges: 1, concurrent: true, scoped: true, count: func(n *bulk.KeyCount) { n.IsAtLast = true }})
 	add("the baseline passes the settled revision", censusWorld{rewinds: true, ignoresSettled: true})
+	add("applied markers need not be listed", censusWorld{purges: 1, rewinds: true, ignoresApplied: true})
+	add("a forgotten marker hides an undone delete", censusWorld{rewinds: true, forget: true, ignoresApplied: true})
 	add("a revision identifies a message", censusWorld{rewinds: true, ignoresTimes: true})
 	add("any message of the fold is an anchor",
 		censusWorld{rewinds: true, baseline: func(b *census.Baseline, cursor uint64) { b.At = cursor }})

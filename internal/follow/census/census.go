@@ -17,12 +17,12 @@
 //
 // A check never changes a row. If it fails, or can't decide, the audit lists all keys.
 //
-// Two coincidences cancel out in the count:
+// A new key that is written and purged during a check can hide another purge until the next check.
 //
-//   - A restore does nothing but bring back keys that had left the log without a lasting marker, and exactly as many
-//     others are purged or counted twice. A key counts twice if it is written after the baseline has forgotten its
-//     marker. No message shows such a restore, so only the daily listing finds both faults.
-//   - A new key is written and purged during a check. That can hide another purge until the next check.
+// A restore may undo nothing that the fold has applied, and still bring back messages that were removed without a
+// lasting marker. Only the count shows that. It stays the same if exactly as many other keys are purged or counted
+// twice, or if the fold has an older row of each such key. The daily listing then finds the restore. A key counts twice
+// if it is written after the baseline has forgotten its marker.
 package census
 
 import (

@@ -118,7 +118,8 @@ func lastingMarkers(batches []*Batch) (markers []census.Marker) {
 		for i := range b.Updates {
 			u := &b.Updates[i]
 			if revision := u.Version.Seq(); u.Op.Removes() && u.TTL == 0 && revision > b.ListedTo {
-				markers = append(markers, census.Marker{Key: census.Hash(u.Key), Revision: revision, UnixNano: u.UnixNano})
+				key := census.Hash(u.Key)
+				markers = append(markers, census.Marker{Key: key, Revision: revision, UnixNano: u.UnixNano})
 			}
 		}
 	}

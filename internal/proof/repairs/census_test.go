@@ -216,7 +216,7 @@ func TestAuditFindsARewindAmongManyKeys(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			l := rig.NewLive(t, rig.Backends[0], natskv.BucketConfig{})
+			l := rig.NewLive(t, rig.Backends[1], natskv.BucketConfig{})
 			b := &censusBucket{Live: l, t: t}
 			l.Burst(t, 0, censusRows, "1")
 			saved := save(t, l)
@@ -246,7 +246,8 @@ func TestAuditFindsARewindAmongManyKeys(t *testing.T) {
 func TestServersCountKeysOnThreeReplicas(t *testing.T) {
 	t.Parallel()
 	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
-		reader := natsperm.User{Buckets: []string{"test"}, Roles: []natsperm.Role{natsperm.Reader}, InboxPrefix: "_INBOX"}
+		roles := []natsperm.Role{natsperm.Reader}
+		reader := natsperm.User{Buckets: []string{"test"}, Roles: roles, InboxPrefix: "_INBOX"}
 		allow := string(testkit.Value(json.Marshal(testkit.Value(reader.ShortPermissions()))))
 		cluster := natstest.NewProcesses(t, v, 3, fmt.Sprintf(
 			"authorization {users: [{user: admin, password: p}, {user: reader, password: p, permissions: %s}]}\n"+
@@ -258,8 +259,8 @@ func TestServersCountKeysOnThreeReplicas(t *testing.T) {
 		leader := testkit.Value(cluster.Leader("KV_test"))
 		js := rig.Connect(t, leader.URL(), natskv.ConnectOptions{})
 		bucket := rig.OpenBucket(t, js, config)
-		nc := testkit.Value(leader.Connect(nats.UserInfo("reader", "p"),
-			nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) { t.Errorf("the reader got: %v", err) })))
+		onError := func(_ *nats.Conn, _ *nats.Subscription, err error) { t.Errorf("got %v, want no error", err) }
+		nc := testkit.Value(leader.Connect(nats.UserInfo("reader", "p"), nats.ErrorHandler(onError)))
 		t.Cleanup(nc.Close)
 		readerBucket := testkit.Value(natskv.Bind(t.Context(), testkit.Value(jetstream.New(nc)), "test", config))
 

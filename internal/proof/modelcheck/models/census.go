@@ -14,6 +14,8 @@ import (
 // The census model covers the check that spares an audit its listing. The snapshot, the first listing, the count and
 // the second listing are one step each, with writes and purges between them. The last step passes what they saw to
 // census.Check. No watch notices a rewind. A check that fails is followed by a full listing, which is one step.
+//
+// A purge may follow a rewind, but no rewind undoes a purge. The comment of package census says what that can hide.
 
 const (
 	censusSound     = "after a check that passes, the watch brings the fold to the log's values"
@@ -102,7 +104,6 @@ func (w censusWorld) retain(l *simLog, rev uint8) {
 	}
 }
 
-// rewind also undoes the purges.
 func (w censusWorld) rewind(l *simLog, to uint8) {
 	clear(l.written[to+1:])
 	l.last, l.retained, l.era = to, 0, l.era+1
@@ -169,7 +170,7 @@ func (w censusWorld) actions(s censusState, out []removalAct) []removalAct {
 			out = append(out, removalAct{"purge", key})
 		}
 	}
-	mayRewind := w.rewinds && s.log.era == 0 && s.audit.step == 0
+	mayRewind := w.rewinds && s.log.era == 0 && s.audit.step == 0 && s.purges == 0
 	for to := uint8(1); mayRewind && to < s.log.last; to++ {
 		out = append(out, removalAct{"rewind", to})
 	}
@@ -394,7 +395,7 @@ func censusModels() (all []modelcheck.Case) {
 	for _, w := range []censusWorld{
 		{name: "census-purged", purges: 1},
 		{name: "census-busy", purges: 1, concurrent: true},
-		{name: "census-rewound", rewinds: true},
+		{name: "census-rewound", purges: 1, rewinds: true},
 		{name: "census-history", rewinds: true, history: 2},
 		{name: "census-forgotten", rewinds: true, forget: true},
 		{name: "census-scoped", purges: 1, concurrent: true, scoped: true},

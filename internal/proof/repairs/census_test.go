@@ -297,12 +297,17 @@ func TestServersCountKeysOnThreeReplicas(t *testing.T) {
 		lagging.Stop()
 		writer.purge("burst7")
 		writer.Put(t, "newer", "1")
-		writer.overwrite()
 		testkit.Must(t, lagging.Restart(v))
 		for _, node := range nodes {
-			if r := node.audit("burst7", "", "newer", "1"); r.Listed < censusRows {
-				t.Errorf("scope %v: after a purge, the audit is %+v; want a full listing", node.scope, r)
-			}
+			// That replica may still list the key. The leader's count then makes the next audit list the bucket too.
+			testkit.Eventually(t, "an audit removes the purged row", func() bool {
+				node.overwrite()
+				r := node.audit("newer", "1")
+				if r.Listed < censusRows {
+					t.Fatalf("scope %v: after a purge, the audit is %+v; want a full listing", node.scope, r)
+				}
+				return r.Deleted == 1
+			})
 		}
 	})
 }

@@ -27,7 +27,8 @@ export FOLD_TEST_LONG := 1
 # Most tests wait, so more of them run at once than a small machine has cores. `make vet` does the vetting.
 JOBS      ?= 4
 # The tag s3only keeps the SDKs of Google and Azure out of cmd/fold. None of its tests runs those.
-TESTFLAGS  = -tags s3only,$(NO_ZSTD) -timeout $(TIMEOUT) -p $(JOBS) -parallel $(JOBS)
+TESTTAGS   = s3only,$(NO_ZSTD)
+TESTFLAGS  = -tags $(TESTTAGS) -timeout $(TIMEOUT) -p $(JOBS) -parallel $(JOBS)
 TIER      := $(GO) run ./internal/tools/suite/cmd/tier
 LUCK       = $(GO) run ./internal/tools/luck -runs $(or $(RUNS),5) -busy $(or $(BUSY),4) -- $(TESTFLAGS)
 
@@ -67,7 +68,9 @@ RELEASED ?= 987aa549
 demo: ## Show routers survive kill -9 and undo a bad change, on a NATS server inside the process
 	$(GO) run ./internal/tools/demo
 
+# The tag firsttier leaves out the files whose imports only the second tier needs, such as the SDK of AWS.
 .PHONY: test
+test: TESTTAGS := $(TESTTAGS),firsttier
 test: ## Run the first tier of tests: all that need only this module, with servers in the process
 	FOLD_TEST_LONG= $(TIER) -- $(GO) test -vet=off $(LINK) $(TESTFLAGS)
 

@@ -15,41 +15,11 @@ import (
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/internal/testkit/nodetest"
-	"github.com/typedfold/fold/internal/testkit/s3test"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/store"
 	"github.com/typedfold/fold/runtime/store/pebblestore"
 )
-
-// TestNothingIsExportedForNothing: an export that could not be published is not started.
-func TestNothingIsExportedForNothing(t *testing.T) {
-	srv := s3test.New(t)
-	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
-	w.put(t, "a")
-	path, _ := w.fold(t, storeLog)
-	to := filepath.Join(t.TempDir(), "export")
-	missing := strings.Replace(srv.Bucket(t), "s3://", "s3://missing-", 1)
-	r := run(t, nil, "export", path, "--to", to, "--publish", missing, "--key", "a", "--server", w.srv.URL())
-	if r.code == cli.ExitOK {
-		t.Errorf("no such bucket: code %d, %s", r.code, r.out)
-	}
-	holdsAll(t, r.err, "no such bucket")
-	s := newShelf(t)
-	r = run(t, nil, "export", path, "--to", to, "--publish", s.url, "--key", "a", "--server", w.srv.URL(), "--bucket", "missing")
-	if r.code == cli.ExitOK {
-		t.Errorf("no log: code %d, %s", r.code, r.out)
-	}
-	w.srv.Stop()
-	r = run(t, nil, "export", path, "--to", to, "--publish", s.url, "--key", "a", "--server", w.srv.URL(), "--timeout", "2s")
-	if r.code != cli.ExitUnreachable {
-		t.Errorf("no server: code %d, %s", r.code, r.err)
-	}
-	if _, err := os.Stat(to); !os.IsNotExist(err) {
-		t.Errorf("it was exported: %v", err)
-	}
-	empty(t, s.dir)
-}
 
 // TestAnotherFoldsKey: an artifact of another bucket is not overwritten.
 func TestAnotherFoldsKey(t *testing.T) {

@@ -19,7 +19,6 @@ import (
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/artifact/objects/dir"
-	"github.com/typedfold/fold/runtime/artifact/objects/s3"
 	"github.com/typedfold/fold/runtime/artifact/transport"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -29,7 +28,7 @@ import (
 	"github.com/typedfold/fold/runtime/store/pebblestore"
 )
 
-var openers = objects.Openers{"file": dir.OpenURL, "s3": s3.OpenURL, "gs": openGCS, "azblob": openAzure}
+var openers = objects.Openers{"file": dir.OpenURL, "s3": openS3, "gs": openGCS, "azblob": openAzure}
 
 // natsScheme is that of a store in NATS. Its URL names the store, and the flags name the server.
 const natsScheme = "nats"

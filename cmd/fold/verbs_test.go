@@ -2,7 +2,6 @@ package main
 
 import (
 	"bytes"
-	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -14,7 +13,6 @@ import (
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	"github.com/typedfold/fold/internal/testkit/s3test"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/store"
@@ -185,24 +183,6 @@ func TestArtifactsAreListed(t *testing.T) {
 	holdsAll(t, r.err, "hint:", "window")
 }
 
-// TestObjectStoreUnreachable: a server that never answers, whose URL has a secret.
-func TestObjectStoreUnreachable(t *testing.T) {
-	silent, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer silent.Close()
-	t.Setenv("AWS_ACCESS_KEY_ID", "key")
-	t.Setenv("AWS_SECRET_ACCESS_KEY", "geheim")
-	url := "s3://bucket/folder?region=us-east-1&use_path_style=true&endpoint=http://user:geheim@" + silent.Addr().String()
-	for _, args := range [][]string{{"artifacts", url}, {"verify", url}, {"import", url, "--to", filepath.Join(t.TempDir(), "x")}} {
-		r := run(t, nil, append(args, "--key", "a", "--timeout", "500ms")...)
-		if r.code != cli.ExitUnreachable || strings.Contains(r.out+r.err, "geheim") {
-			t.Errorf("%s: code %d, %s%s", args[0], r.code, r.out, r.err)
-		}
-	}
-}
-
 // TestExportLeavesTheStore: its rows, and the reserve of disk space that the fold made or did not make.
 func TestExportLeavesTheStore(t *testing.T) {
 	for _, ballast := range []int64{-1, 1 << 20} {
@@ -227,40 +207,6 @@ func TestExportLeavesTheStore(t *testing.T) {
 		if ballast < 0 && !os.IsNotExist(err) || ballast > 0 && (err != nil || info.Size() != ballast) {
 			t.Errorf("a reserve of %d bytes is %v, %v", ballast, info, err)
 		}
-	}
-}
-
-// TestS3RoundTrip: the same verbs against a server that enforces conditional writes.
-func TestS3RoundTrip(t *testing.T) {
-	srv := s3test.New(t)
-	w := newWorld(t, natskv.BucketConfig{}, natstest.Options{})
-	w.put(t, "a", "b")
-	path, _ := w.fold(t, storePebble)
-	s := shelf{url: strings.Replace(srv.Bucket(t), "?", "/folds?", 1)}
-	e := w.publish(t, s, path)
-	if !e.Published.Newest {
-		t.Errorf("published %+v", e.Published)
-	}
-	args := []string{s.url, "--key", "node/a", "--json"}
-	if l := read[listing](t, run(t, nil, append([]string{"artifacts"}, args...)...)); len(l.Generations) != 1 || !l.Generations[0].Current {
-		t.Errorf("listing %+v", l)
-	}
-	if v := read[verified](t, run(t, nil, append([]string{"verify"}, args...)...)); v.Store.Digest != w.digest(t) {
-		t.Errorf("verified %+v", v)
-	}
-	secret := strings.Replace(s.url, "http%3A%2F%2F", "http%3A%2F%2Fuser%3Ageheim%40", 1)
-	for _, more := range [][]string{nil, {"--json"}} {
-		r := run(t, nil, append([]string{"verify", secret, "--key", "node/a"}, more...)...)
-		if r.code != cli.ExitOK || secret == s.url || strings.Contains(r.out+r.err, "geheim") || !strings.Contains(r.out, "***") {
-			t.Errorf("code %d, %s%s", r.code, r.out, r.err)
-		}
-	}
-	to := filepath.Join(t.TempDir(), "new")
-	if i := read[imported](t, run(t, nil, append([]string{"import", "--to", to}, args...)...)); i.Artifact.Name != e.Artifact.Name {
-		t.Errorf("imported %+v", i)
-	}
-	if d := read[difference](t, run(t, nil, "diff", path, to, "--json")); !d.Same || d.Equal != 2 {
-		t.Errorf("difference %+v", d)
 	}
 }
 

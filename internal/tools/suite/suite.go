@@ -34,6 +34,7 @@ type Suite struct {
 type Test struct {
 	Dir, Name string
 
+	secondOnly   bool           // the first tier does not compile it
 	declarations []*declaration // its own, and all that it reaches
 	names        map[name]bool  // what those mention
 }
@@ -54,6 +55,7 @@ type file struct {
 	*ast.File
 	dir     string
 	builds  bool              // see matchesBuild
+	inFirst bool              // it also builds with firstTierTag
 	imports map[string]string // folders, by the names of their packages
 }
 
@@ -105,6 +107,9 @@ func (s *Suite) parse(root fs.FS, at string) error {
 	}
 	f := &file{File: parsed, dir: path.Dir(at), imports: map[string]string{}}
 	if f.builds, err = matchesBuild(root, at); err != nil {
+		return err
+	}
+	if f.inFirst, err = matchesBuild(root, at, firstTierTag); err != nil {
 		return err
 	}
 	for _, spec := range f.Imports {
@@ -179,7 +184,7 @@ func (f *file) nameOf(e ast.Expr) name {
 
 // follow collects all that a test reaches.
 func (s *Suite) follow(test name) *Test {
-	t := &Test{Dir: test.dir, Name: test.name, names: map[name]bool{}}
+	t := &Test{Dir: test.dir, Name: test.name, secondOnly: s.secondOnly(test), names: map[name]bool{}}
 	reached := map[*declaration]bool{}
 	waiting := map[name][]*declaration{} // methods that were named before their type
 	for queue := []name{test}; len(queue) > 0; queue = queue[1:] {
@@ -206,10 +211,10 @@ func (t *Test) String() string { return t.Dir + " " + t.Name }
 
 // InSecondTier reports whether the test does more in the second tier than in the first.
 func (t *Test) InSecondTier() bool {
-	return t.names[name{testkit, "IsLong"}] || slices.Contains(harnesses, t.Dir)
+	return t.names[name{testkit, "IsLong"}] || t.secondOnly
 }
 
 // MaySkip reports whether the first tier skips the test, or a part of it.
 func (t *Test) MaySkip() bool {
-	return t.names[name{testkit, "Long"}] || slices.Contains(harnesses, t.Dir)
+	return t.names[name{testkit, "Long"}] || t.secondOnly
 }

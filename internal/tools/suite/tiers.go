@@ -23,9 +23,24 @@ var harnesses = []string{
 	"internal/tools/bench/rig",
 	"internal/tools/demo",
 	"internal/tools/release",
+}
 
-	// This is no harness, but its three tests need some 290 packages that no other test does.
+// cloudStores are left to the second tier too, since their SDKs are hundreds of packages.
+var cloudStores = []string{
+	"runtime/artifact/objects/blobstore",
 	"runtime/artifact/objects/gcs",
+	"runtime/artifact/objects/s3",
+}
+
+// firstTierTag is the build tag that make test sets. The tests of a file that excludes it are in the second tier.
+const firstTierTag = "firsttier"
+
+// secondOnly reports whether the first tier leaves out the package or the file of a test.
+func (s *Suite) secondOnly(test name) bool {
+	if slices.Contains(harnesses, test.dir) || slices.Contains(cloudStores, test.dir) {
+		return true
+	}
+	return !slices.ContainsFunc(s.byName[test], func(d *declaration) bool { return d.file.inFirst })
 }
 
 // go test starts packages in the order of its arguments, and prints their results in that order.
@@ -49,7 +64,7 @@ type Tier struct {
 
 // FirstTier returns the packages that make test runs.
 func (s *Suite) FirstTier() Tier {
-	tier := s.tier(firstTierOrder, func(t *Test) bool { return !slices.Contains(harnesses, t.Dir) })
+	tier := s.tier(firstTierOrder, func(t *Test) bool { return !t.secondOnly })
 	tier.names = nil
 	return tier
 }
@@ -81,9 +96,10 @@ func (s *Suite) builds(t *Test) bool {
 	return slices.ContainsFunc(s.byName[name{t.Dir, t.Name}], func(d *declaration) bool { return d.file.builds })
 }
 
-// matchesBuild reports whether the name and the build constraint of a file fit this system.
-func matchesBuild(root fs.FS, at string) (bool, error) {
+// matchesBuild reports whether the name and the build constraint of a file fit this system and the tags.
+func matchesBuild(root fs.FS, at string, tags ...string) (bool, error) {
 	system := build.Default
+	system.BuildTags = tags
 	system.JoinPath = path.Join
 	system.OpenFile = func(file string) (io.ReadCloser, error) { return root.Open(file) }
 	return system.MatchFile(path.Split(at))

@@ -16,6 +16,7 @@ func TestEachTestIsInATier(t *testing.T) {
 		"a/a_test.go":                   {Data: []byte(header + "func TestA() {}\nfunc TestB() { testkit.IsLong() }")},
 		"benchmarks/b_test.go":          {Data: []byte(header + "func BenchmarkB() {}")},
 		"tagged/t_test.go":              {Data: []byte("//go:build clouds\n\n" + header + "func TestTagged() {}")},
+		"a/heavy_test.go":               {Data: []byte("//go:build !firsttier\n\n" + header + "func TestHeavy() {}")},
 		"internal/sys/early/e_test.go":  {Data: []byte(header + "func Example() {}")},
 		"internal/tools/demo/d_test.go": {Data: []byte(header + "func TestOfAHarness() {}")},
 	})
@@ -23,7 +24,8 @@ func TestEachTestIsInATier(t *testing.T) {
 		t.Fatal(err)
 	}
 	got := fmt.Sprint(s.FirstTier().Args(), s.SecondTier().Args())
-	if want := "[./internal/sys/early ./a] [-run=^(TestB|TestOfAHarness)$ ./a ./internal/tools/demo]"; got != want {
+	const want = "[./internal/sys/early ./a] [-run=^(TestB|TestHeavy|TestOfAHarness)$ ./a ./internal/tools/demo]"
+	if got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }

@@ -185,6 +185,7 @@ func TestAdoptedFilesGiveTheRowsOfARestore(t *testing.T) {
 	pairs["a new hook"] = releasePair{after: itemRelease{hook: "bad"}}
 	for name, pair := range pairs {
 		t.Run(name, func(t *testing.T) {
+			testkit.Sample(t, 4)
 			a := newAdoption(t, "CODEC_PROTO", true)
 			if pair.onlyIn != "" {
 				a.codec = pair.onlyIn

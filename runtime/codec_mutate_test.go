@@ -208,7 +208,7 @@ type richRow interface {
 func checkOneChange[K runtime.Key, V richRow](t *testing.T, d *runtime.Desc[K, V], k K, plain bool) {
 	log, r, key := rig.NewLog(), testkit.Rand(t, 27, 1), runtime.KeyString(k)
 	w, seen := runtime.NewWriter(log, d), map[string]int{}
-	for i := range 3000 {
+	for i := range testkit.Rounds(3000) {
 		g := &foreignJSON{r: r, plain: plain}
 		g.WriteString(`{"id": {"theirs": 1}, "rich": `)
 		g.message(func(m *codecv1.Rich) protoreflect.Message { return m.ProtoReflect() }, 2)
@@ -244,7 +244,7 @@ func checkOneChange[K runtime.Key, V richRow](t *testing.T, d *runtime.Desc[K, V
 		}
 	}
 	for _, kind := range []string{"scalar", "add", "remove", "append", "null", "time", "untyped"} {
-		if seen[kind] < 10 {
+		if seen[kind] < testkit.Rounds(10) {
 			t.Errorf("only %d changes of kind %s", seen[kind], kind)
 		}
 	}

@@ -311,7 +311,7 @@ func TestMatchInMemorySeesOneState(t *testing.T) {
 			}
 		}
 	})
-	for i := range 10_000 {
+	for i := range testkit.Rounds(10_000) {
 		setRule(t, log, &matchedv1.Rule{Hosts: [][]string{{"a.example.com"}, {"*"}}[i%2]})
 		if i%4 == 2 || i%7 == 0 {
 			m.CaughtUp(t, log)

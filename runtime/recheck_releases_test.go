@@ -213,7 +213,10 @@ func TestSameReleaseSameRows(t *testing.T) {
 	for name, pair := range releasePairs() {
 		for i, codec := range []string{"CODEC_PROTO", "CODEC_PROTOJSON"} {
 			if pair.onlyIn == "" || pair.onlyIn == codec {
-				t.Run(name+"/"+codec, func(t *testing.T) { compareReleases(t, pair, codec, rig.Backends[(len(name)+i)%len(rig.Backends)]) })
+				t.Run(name+"/"+codec, func(t *testing.T) {
+					testkit.Sample(t, 4)
+					compareReleases(t, pair, codec, rig.Backends[(len(name)+i)%len(rig.Backends)])
+				})
 			}
 		}
 	}

@@ -65,7 +65,11 @@ func TestEvolveCutAtEveryApply(t *testing.T) {
 		applies := 0
 		for cut := 0; cut == 0 || cut <= applies; cut++ {
 			for _, committed := range []bool{false, true} {
-				for _, then := range []*rig.ItemSchema{next, old, third} {
+				releases := []*rig.ItemSchema{next, old, third}
+				if !testkit.IsLong() {
+					releases = []*rig.ItemSchema{releases[cut%len(releases)]}
+				}
+				for _, then := range releases {
 					log, dir := rig.NewHistoryLog(2), t.TempDir()
 					l := rig.BeginRun(t, b, dir, log, old, rig.RunOptions{})
 					if err := l.Fold.WaitHydrated(testkit.Context(t)); err != nil { // while the log is empty: what comes later is given in full

@@ -69,6 +69,7 @@ func againstRivals(t *testing.T, old, wanted, rival *matchedv1.Client, refusal s
 				continue
 			}
 			t.Run(pathName+"/"+stateName, func(t *testing.T) {
+				testkit.Sample(t, 4)
 				w := newGateWorld(t, state.config)
 				write := path.prepare(w, own, wanted, 0)
 				state.cause(w, rival)
@@ -110,6 +111,7 @@ func TestNoPathGoesByARestoredBucket(t *testing.T) {
 	old, wanted := &matchedv1.Client{Host: "own.example"}, &matchedv1.Client{Host: "own.example", Note: "new"}
 	for name, path := range writePaths() {
 		t.Run(name, func(t *testing.T) {
+			testkit.Sample(t, 4)
 			w := newGateWorld(t, natskv.BucketConfig{})
 			w.put(&matchedv1.Client{Host: "first.example"})
 			if path.replaces {
@@ -139,6 +141,7 @@ func TestNoPathChangesADeadlineByAccident(t *testing.T) {
 			continue
 		}
 		t.Run(name, func(t *testing.T) {
+			testkit.Sample(t, 4)
 			w := newGateWorld(t, natskv.BucketConfig{})
 			write := path.prepare(w, old, wanted, ttl)
 			before, _ := w.served(old)

@@ -1,6 +1,7 @@
 package testkit
 
 import (
+	"hash/crc32"
 	"os"
 	"testing"
 )
@@ -18,5 +19,14 @@ func Long(t testing.TB) {
 	t.Helper()
 	if _, benchmark := t.(*testing.B); !benchmark && !IsLong() {
 		t.Skip("belongs to the second tier: run make test-long, or set " + LongVariable + "=1")
+	}
+}
+
+// Sample leaves a subtest to the second tier, except for about one in n, which its name selects. Call it first in each
+// case of a large table whose cases are alike.
+func Sample(t testing.TB, n uint32) {
+	t.Helper()
+	if crc32.ChecksumIEEE([]byte(t.Name()))%n != 0 {
+		Long(t)
 	}
 }

@@ -119,6 +119,7 @@ func TestDoubtsMatchLosses(t *testing.T) {
 			for i := range seeds {
 				s.seed = *firstSeed + i
 				t.Run(fmt.Sprintf("%v/%d", s, s.seed), func(t *testing.T) {
+					testkit.Sample(t, 3)
 					cryptotest.SetGlobalRandom(t, s.seed) // for the jitter of the nodes
 					natstest.Virtual(t, func(t *testing.T) { newFleet(t, s).play() })
 				})

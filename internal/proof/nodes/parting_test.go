@@ -215,7 +215,11 @@ func TestALostRowIsNoLeftover(t *testing.T) {
 }
 
 func TestAHealthyMirrorCausesNoAlarmAndNoListing(t *testing.T) {
-	for _, history := range []uint8{1, 5} {
+	histories := []uint8{1}
+	if testkit.IsLong() {
+		histories = append(histories, 5)
+	}
+	for _, history := range histories {
 		onSite(t, history, func(t *testing.T, s *site) {
 			dir := t.TempDir()
 			nodes := []*itemDB{s.strict("a", dir), s.strict("b", t.TempDir()), s.strict("c", t.TempDir())}

@@ -213,6 +213,7 @@ func TestEveryFailedWriteHasOneTrueClass(t *testing.T) {
 		for name, call := range writeCalls {
 			for _, token := range []string{"", "token"} {
 				t.Run(fmt.Sprintf("%s/%s/fenced=%v", f.name, name, token != ""), func(t *testing.T) {
+					testkit.Sample(t, 8)
 					natstest.Virtual(t, func(t *testing.T) {
 						s := newScene(t, token)
 						ctx, cancel := context.WithCancel(t.Context())

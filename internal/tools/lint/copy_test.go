@@ -4,10 +4,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // A user copies an example's folder into another module. Go then refuses every internal package outside that folder.
 func TestExamplesCanBeCopied(t *testing.T) {
+	testkit.Long(t)
 	programs := 0
 	for at, p := range packages(t) {
 		if !strings.HasPrefix(at, "examples/") || under(at, "examples/internal", "examples/quickstart") {

@@ -37,6 +37,7 @@ func TestJitterHasOneSource(t *testing.T) {
 }
 
 func TestEachPackageWithTestsIsInATier(t *testing.T) {
+	testkit.Long(t)
 	s := testkit.Value(suite.Load(os.DirFS(root)))
 	selected := slices.Concat(s.FirstTier().Args(), s.SecondTier().Args())
 	tested := testkit.Value(goTool("list", "-f", "{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}", "./..."))

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/typedfold/fold/internal/testkit"
 )
 
 // testModules may be imported by the tests of a package that every project uses. All but the server are small.
@@ -17,6 +19,7 @@ var testModules = []string{
 
 // A user's go mod tidy also downloads what the tests of each imported package need, even of an internal one.
 func TestTidyFetchesNoFurtherModules(t *testing.T) {
+	testkit.Long(t)
 	t.Parallel()
 	linked, own := modulesOf(t, ".", "./foldtest", "./cmd/protoc-gen-fold")
 	fetched, _ := modulesOf(t, append([]string{"-test"}, own...)...)

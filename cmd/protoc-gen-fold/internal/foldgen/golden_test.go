@@ -72,7 +72,7 @@ func sameInAnyOrder(t *testing.T, req *pluginpb.CodeGeneratorRequest, want map[s
 	t.Helper()
 	files := slices.Clone(req.GetFileToGenerate())
 	random := testkit.Rand(t, 1, 2)
-	for range 20 {
+	for range testkit.Rounds(20) {
 		random.Shuffle(len(files), func(i, j int) { files[i], files[j] = files[j], files[i] })
 		shuffled := with(req, "", files...)
 		shuffleFiles(random, shuffled)

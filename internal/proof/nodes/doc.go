@@ -1,3 +1,3 @@
 // Package nodes tests whole nodes through the root package: writes and their waits, hooks, derived values, bad rows,
-// conditions and warnings. Most tests run on virtual time.
+// Reconcile, conditions and warnings. Most tests run on virtual time.
 package nodes

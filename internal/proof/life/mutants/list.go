@@ -195,7 +195,7 @@ var All = []Mutant{
 	{
 		Name: "tear", Guarantee: "Undo", Fault: "a revert never leaves a batch",
 		File: "internal/fold/journal/ties.go", At: "func (t *ties) leave(", Then: "return",
-		Package: "internal/proof/undo", Test: "TestRevertLeavesABatchThatItWouldTear", Check: "want",
+		Package: "internal/proof/writes", Test: "TestRevertLeavesABatchThatItWouldTear", Check: "want",
 	},
 	{
 		Name: "lapse", Guarantee: "Locks", Fault: "a holder is not told that its lock has lapsed",

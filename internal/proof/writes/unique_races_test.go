@@ -1,4 +1,4 @@
-package uniques
+package writes
 
 import (
 	"context"

@@ -1,4 +1,4 @@
-package reconcile
+package nodes
 
 import (
 	"cmp"
@@ -16,7 +16,7 @@ import (
 
 type editFunc = func(*route, bool) (*route, error)
 
-func unchanged(row *route, _ bool) (*route, error) { return row, nil }
+func keepRow(row *route, _ bool) (*route, error) { return row, nil }
 
 // writeBack edits the newest value of a row, in one of several ways.
 func (w *world) writeBack(ctx context.Context, how string, key ft.RouteKey, edit editFunc) error {
@@ -50,7 +50,7 @@ func (w *world) writeBack(ctx context.Context, how string, key ft.RouteKey, edit
 
 func forEachWrite(t *testing.T, test func(t *testing.T, w *world, write func(context.Context) error)) {
 	for _, how := range []string{"Mutate", "Put", "Update", "Batch", "Plan"} {
-		for name, edit := range map[string]editFunc{"equal": unchanged, "stamped": stamp} {
+		for name, edit := range map[string]editFunc{"equal": keepRow, "stamped": stamp} {
 			if how == "Plan" && name == "equal" { // it writes nothing
 				continue
 			}
@@ -123,7 +123,7 @@ func TestTwoControllersDoNotSpin(t *testing.T) {
 		result error
 		most   uint64
 	}{
-		"equal":   {unchanged, nil, 2},
+		"equal":   {keepRow, nil, 2},
 		"stamped": {stamp, nil, 2 * (300 + 20)},
 		"failing": {stamp, errOutside, 2 * (10 + 16 + 14)}, // free echoes, doubling pauses, and retries
 	} {

@@ -1,2 +1,0 @@
-// Package undo tests the journal, Revert, and the erasure of purged values from a node's files.
-package undo

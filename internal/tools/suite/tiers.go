@@ -17,16 +17,28 @@ var harnesses = []string{
 	"internal/proof/drill",
 	"internal/proof/layouts",
 	"internal/proof/life",
+	"internal/proof/life/judge",
+	"internal/proof/life/mutants",
+	"internal/proof/modelcheck",
 	"internal/proof/modelcheck/cmd/models",
 	"internal/proof/modelcheck/models",
+	"internal/proof/partitions",
+	"internal/proof/partitions/judge",
 	"internal/proof/streamchaos",
 	"internal/tools/bench/rig",
 	"internal/tools/demo",
 	"internal/tools/release",
+	"internal/tools/tutorial",
 }
 
-// cloudStores are left to the second tier too, since their SDKs are hundreds of packages.
-var cloudStores = []string{
+// costly are the packages that take long to compile for the few tests that the first tier could run.
+var costly = []string{
+	// Most of their tests need buf or a server process.
+	"cmd/buf-plugin-fold",
+	"internal/proof/accounts",
+
+	// These need the SDK of a cloud.
+	"internal/proof/publishing",
 	"runtime/artifact/objects/blobstore",
 	"runtime/artifact/objects/gcs",
 	"runtime/artifact/objects/s3",
@@ -37,7 +49,7 @@ const firstTierTag = "firsttier"
 
 // secondOnly reports whether the first tier leaves out the package or the file of a test.
 func (s *Suite) secondOnly(test name) bool {
-	if slices.Contains(harnesses, test.dir) || slices.Contains(cloudStores, test.dir) {
+	if slices.Contains(harnesses, test.dir) || slices.Contains(costly, test.dir) {
 		return true
 	}
 	return !slices.ContainsFunc(s.byName[test], func(d *declaration) bool { return d.file.inFirst })

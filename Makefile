@@ -28,7 +28,8 @@ export FOLD_TEST_LONG := 1
 JOBS      ?= 4
 # The tag s3only keeps the SDKs of Google and Azure out of cmd/fold. None of its tests runs those.
 TESTTAGS   = s3only,$(NO_ZSTD)
-TESTFLAGS  = -tags $(TESTTAGS) -timeout $(TIMEOUT) -p $(JOBS) -parallel $(JOBS)
+LIMITS     = -timeout $(TIMEOUT) -p $(JOBS) -parallel $(JOBS)
+TESTFLAGS  = -tags $(TESTTAGS) $(LIMITS)
 TIER      := $(GO) run ./internal/tools/suite/cmd/tier
 LUCK       = $(GO) run ./internal/tools/luck -runs $(or $(RUNS),5) -busy $(or $(BUSY),4) -- $(TESTFLAGS)
 
@@ -70,9 +71,8 @@ demo: ## Show routers survive kill -9 and undo a bad change, on a NATS server in
 
 # The tag firsttier leaves out the files whose imports only the second tier needs, such as the SDK of AWS.
 .PHONY: test
-test: TESTTAGS := $(TESTTAGS),firsttier
 test: ## Run the first tier of tests: all that need only this module, with servers in the process
-	FOLD_TEST_LONG= $(TIER) -- $(GO) test -vet=off $(LINK) $(TESTFLAGS)
+	FOLD_TEST_LONG= $(TIER) -- $(GO) test -vet=off $(LINK) -tags $(TESTTAGS),firsttier $(LIMITS)
 
 .PHONY: test-long
 test-long: testtools ## Run the second tier: clusters, killed processes, old servers, other programs, the life and long searches

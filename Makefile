@@ -71,11 +71,11 @@ demo: ## Show routers survive kill -9 and undo a bad change, on a NATS server in
 
 # The tag firsttier leaves out the files whose imports only the second tier needs, such as the SDK of AWS.
 .PHONY: test
-test: ## Run the first tier of tests: all that need only this module, with servers in the process
+test: ## Run the first tier of tests: the library and the commands, with servers in the process
 	FOLD_TEST_LONG= $(TIER) -- $(GO) test -vet=off $(LINK) -tags $(TESTTAGS),firsttier $(LIMITS)
 
 .PHONY: test-long
-test-long: testtools ## Run the second tier: clusters, killed processes, old servers, other programs, the life and long searches
+test-long: testtools ## Run the second tier: clusters, killed processes, old servers, other programs, the examples, the life and long searches
 	$(TIER) -long -- $(GO) test -vet=off $(LINK) $(TESTFLAGS)
 
 .PHONY: check

@@ -44,12 +44,17 @@ var costly = []string{
 	"runtime/artifact/objects/s3",
 }
 
+// consumers are the folders of programs that use the product, each with the folders below it. Each of those programs
+// compiles its own tables and links the whole library, so the second tier tests them.
+var consumers = []string{"cmd/protoc-gen-fold/internal/golden", "examples", "internal/tools/samples"}
+
 // firstTierTag is the build tag that make test sets. The tests of a file that excludes it are in the second tier.
 const firstTierTag = "firsttier"
 
 // secondOnly reports whether the first tier leaves out the package or the file of a test.
 func (s *Suite) secondOnly(test name) bool {
-	if slices.Contains(harnesses, test.dir) || slices.Contains(costly, test.dir) {
+	isConsumer := slices.ContainsFunc(consumers, func(folder string) bool { return isIn(test.dir, folder) })
+	if isConsumer || slices.Contains(harnesses, test.dir) || slices.Contains(costly, test.dir) {
 		return true
 	}
 	return !slices.ContainsFunc(s.byName[test], func(d *declaration) bool { return d.file.inFirst })
@@ -92,7 +97,7 @@ func (s *Suite) tier(order []string, has func(*Test) bool) (tier Tier) {
 	}
 	rank := func(dir string) int {
 		for i, folder := range order {
-			if strings.HasPrefix(dir+"/", folder+"/") {
+			if isIn(dir, folder) {
 				return i
 			}
 		}
@@ -102,6 +107,9 @@ func (s *Suite) tier(order []string, has func(*Test) bool) (tier Tier) {
 	slices.Sort(tier.names)
 	return Tier{slices.Compact(tier.dirs), slices.Compact(tier.names)}
 }
+
+// isIn reports whether dir is the folder, or is below it.
+func isIn(dir, folder string) bool { return strings.HasPrefix(dir+"/", folder+"/") }
 
 // builds reports whether a test is compiled on this system without a build tag.
 func (s *Suite) builds(t *Test) bool {

@@ -17,6 +17,7 @@ func TestEachTestIsInATier(t *testing.T) {
 		"benchmarks/b_test.go":          {Data: []byte(header + "func BenchmarkB() {}")},
 		"tagged/t_test.go":              {Data: []byte("//go:build clouds\n\n" + header + "func TestTagged() {}")},
 		"a/heavy_test.go":               {Data: []byte("//go:build !firsttier\n\n" + header + "func TestHeavy() {}")},
+		"examples/e/e_test.go":          {Data: []byte(header + "func TestOfAProgram() {}")},
 		"internal/sys/early/e_test.go":  {Data: []byte(header + "func Example() {}")},
 		"internal/tools/demo/d_test.go": {Data: []byte(header + "func TestOfAHarness() {}")},
 	})
@@ -24,7 +25,8 @@ func TestEachTestIsInATier(t *testing.T) {
 		t.Fatal(err)
 	}
 	got := fmt.Sprint(s.FirstTier().Args(), s.SecondTier().Args())
-	const want = "[./internal/sys/early ./a] [-run=^(TestB|TestHeavy|TestOfAHarness)$ ./a ./internal/tools/demo]"
+	const want = "[./internal/sys/early ./a] " +
+		"[-run=^(TestB|TestHeavy|TestOfAHarness|TestOfAProgram)$ ./a ./examples/e ./internal/tools/demo]"
 	if got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}

@@ -181,7 +181,7 @@ race: testtools ## Run both tiers, without the models, under the race detector (
 
 .PHONY: luck
 luck: ## Run the first tier RUNS (5) times beside BUSY (4) busy loops, and print the rate of each failure; ONLY=./runtime/fleet
-	FOLD_TEST_LONG= $(LUCK) $(or $(ONLY),$$($(TIER)))
+	FOLD_TEST_LONG= $(LUCK) -tags $(TESTTAGS),firsttier $(or $(ONLY),$$($(TIER)))
 
 .PHONY: luck-long
 luck-long: testtools ## The same for the second tier; with ONLY, for both tiers of those packages

@@ -63,7 +63,7 @@ func (w *writer) beginRead(ctx context.Context, key string) (*txRead, error) {
 	return r, w.checkRead(ctx, key, store.Record{Version: row.Version}, row.Version)
 }
 
-// readForTransaction reads a key from the bucket, as Mutate does.
+// readForTransaction reads a key from the bucket.
 func (w *writer) readForTransaction(ctx context.Context, key string) (_ *txRead, err error) {
 	r := &txRead{w: w, key: key, log: w.bucketLog()}
 	began, own := time.Now(), w.ownRow(key) // read first, so that a healthy bucket has nothing older

@@ -259,7 +259,8 @@ func (x *filler) takeFrom(ctx context.Context, a *follower.Attempt, peer source,
 	x.Logger.Info("fold: got the evicted rows from a peer", "bucket", x.Bucket, "written_rows", p.pass.Written,
 		"deleted_rows", p.pass.Deleted, "took", time.Since(p.began).Round(time.Millisecond))
 	if err = a.Refresh(ctx); err == nil && p.pass.MetAudit() && x.f.Status().Unconfirmed > 0 {
-		return x.takeFrom(ctx, a, peer, log)
+		more, err := x.takeFrom(ctx, a, peer, log)
+		return p.pages - pages + more, err
 	}
 	return p.pages - pages, err
 }

@@ -66,7 +66,7 @@ func buildProgram(args ...string) error {
 	return nil
 }
 
-// installFold is the part of install that the first tier can afford.
+// installFold is the part of install that builds only the command.
 var installFold = sync.OnceValue(func() error { return buildProgram("./cmd/fold") })
 
 var install = sync.OnceValue(func() error {

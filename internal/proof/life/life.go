@@ -28,7 +28,7 @@
 // A mutant is a fault planted in the product, and listed in internal/proof/life/mutants/list.go. An entry names a
 // place in a file, the statements to add there, an event, and the specific check that must then fail.
 //
-// "make test" checks that each guarantee has a mutant, and that each place still exists. If you move such code,
+// "make test-long" checks that each guarantee has a mutant, and that each place still exists. If you move such code,
 // change the entry and run that mutant.
 package life
 

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 
 	"github.com/typedfold/fold/internal/follow/kept"
+	"github.com/typedfold/fold/internal/kv/bulk"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -31,6 +32,10 @@ func (w *writer) likelyRow(ctx context.Context, key string) (_ kv.Entry, ok bool
 	}
 	after, isFresh := f.follower.FreshAfter()
 	if !isFresh || hasKeptRows(f) {
+		return kv.Entry{}, false
+	}
+	// A read waits for the end of an election. A write that is sent into one must be safe to send again.
+	if nats, ok := w.bucket.(bulk.Bucket); ok && !nats.Bulk().Deduplicates() {
 		return kv.Entry{}, false
 	}
 

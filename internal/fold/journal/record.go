@@ -20,7 +20,8 @@ type Entry struct {
 	Key string
 	// Op is OpAgedOut if retention removed the row.
 	Op kv.Op
-	// At has the revision after the cursor and the local time if the watch did not deliver the change.
+	// At has the revision after the cursor and the local time if the watch did not deliver the change, unless a peer
+	// has sent it.
 	At   protocol.Moment
 	Skip protocol.Skip
 	// Repaired is true for a change that an audit or a repair made, and Rejected for a put that the table rejected.

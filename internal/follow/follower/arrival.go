@@ -14,6 +14,8 @@ type Upcoming struct {
 	Log int64
 	// Reloads is true if the commit is part of a first load, a re-list or a repair, whose updates are not the log's history.
 	Reloads bool
+	// IsPage is true if the updates come from a peer. FillsNewStore is true if they are a part of the first load then.
+	IsPage, FillsNewStore bool
 	// HasTTLs is false if the store records no TTL.
 	HasTTLs bool
 	// OwesAudit is true if the store may have missed a change.
@@ -24,6 +26,14 @@ type Upcoming struct {
 func (f *Follower) reloads() bool {
 	return f.m.Repairing() || f.m.TakingOver() || f.m.Committed().Revision() < f.loadTo ||
 		slices.ContainsFunc(f.flush.batches, func(b *Batch) bool { return b.listed })
+}
+
+// pageInFlush returns the peer's page that the flush in progress commits, or nil.
+func (f *Follower) pageInFlush() *pageChanges {
+	if batches := f.flush.batches; len(batches) == 1 && batches[0].Injected() {
+		return batches[0].injected.page
+	}
+	return nil
 }
 
 // arrivals works out Batch.Arrival from the deliveries of one watch.

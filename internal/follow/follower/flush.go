@@ -134,7 +134,9 @@ func (f *Follower) apply(flush machine.Flush) (err error) {
 		ops = f.appendNextDeadline(ops, b.Updates, flush.Cursor)
 	}
 	if f.cfg.Journal != nil {
+		page := f.pageInFlush()
 		f.cfg.Journal(Upcoming{
+			IsPage: page != nil, FillsNewStore: page != nil && page.fillsNewStore,
 			Cursor: flush.Cursor, Log: f.log.getIdentity().CreatedUnixNano, Reloads: f.flush.reloads,
 			HasTTLs: f.notes.hasTTLs, OwesAudit: flush.PendingAudit.Why != 0,
 		})

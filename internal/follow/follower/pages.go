@@ -359,6 +359,8 @@ type pageChanges struct {
 	unconfirmed []string
 	// shows is true if a row is added to a table that keeps its rows.
 	shows bool
+	// fillsNewStore is set by the loop if the changes are a part of the store's first load.
+	fillsNewStore bool
 	// doubted is set by the loop if the fold has missed updates after asOf, and askAgain by the worker.
 	doubted, askAgain bool
 }
@@ -374,6 +376,7 @@ func (a *Attempt) commit(ctx context.Context, c *pageChanges) error {
 	err := a.change(ctx, false, func() machine.Input {
 		c.doubted = f.m.LostUpTo() > c.asOf
 		f.fill.record.Shown = f.fill.record.Shown || (c.shows && f.fill.awaits)
+		c.fillsNewStore = f.fill.awaits && len(c.changes) > 0
 		batch := f.pool.get()
 		batch.injected = &injection{changes: c.changes, page: c, ofFirstLoad: f.audits.loadDoubt != 0, done: done}
 		summary := machine.Batch{ID: f.register(batch), Updates: len(c.changes), Bytes: c.bytes, Alone: true}

@@ -30,6 +30,8 @@ type Log interface {
 	// MayHaveTwoLeaders reports whether a replica was unreachable at the last call of Info. Confirming a read of one
 	// key then takes a write.
 	MayHaveTwoLeaders() bool
+	// Deduplicates reports whether the server can tell a repeated write from a new one, by the cached settings.
+	Deduplicates() bool
 	// TTLSettings reports whether a value may have a TTL, and whether a key may have earlier values. It sends no
 	// request once the bucket is open.
 	TTLSettings(ctx context.Context) (hasTTLs, hasHistory bool, err error)

@@ -56,6 +56,35 @@ func TestTheJournalSurvivesARepairFromAPeer(t *testing.T) {
 	}
 }
 
+func TestARevertLeavesWhatAPeerHasSent(t *testing.T) {
+	for _, kind := range []string{"new node", "returning node"} {
+		t.Run(kind, func(t *testing.T) {
+			withPlainFleet(t, "", func(f *plainFleet, first *itemDB) {
+				dir := f.TempDir()
+				if kind == "returning node" {
+					testkit.Must(f.T, f.open(dir).Close())
+				}
+				testkit.Value(first.Tables.Item.Put(f.ctx, &lifev1.Item{Group: "a", Id: "0", Stamp: "good"}))
+				testkit.Must(f.T, first.Tables.Item.Delete(f.ctx, itemKey("a", 1)))
+				f.put(first, "missed", 1, "")
+				f.age()
+
+				db := f.open(dir)
+				testkit.Must(f.T, db.Sync(f.ctx))
+				f.wantServed(db, "missed", true)
+				bad := testkit.Value(db.Tables.Item.Put(f.ctx, &lifev1.Item{Group: "a", Id: "2", Stamp: "spoilt"}))
+
+				back := fold.RevertOptions{ToRevision: runtime.Seq(bad.Seq() - 1), DryRun: true}
+				reverted, err := db.Tables.Item.Revert(f.ctx, lifev1fold.ItemAll(), back)
+				want := []lifev1fold.ItemKey{itemKey("a", 2)}
+				if !slices.Equal(reverted.Restored, want) || len(reverted.Deleted) > 0 || err != nil {
+					f.Errorf("Revert returns %+v and %v, want it to restore only %v", reverted, err, want)
+				}
+			})
+		})
+	}
+}
+
 // The other service drops the rows of one of its tables, so it gets each question besides the node that has the items.
 func TestANodeOfAnotherServiceDeniesNoEvictedRow(t *testing.T) {
 	otherService := runtime.NewSchema("recipes", func(b *runtime.Binder) struct{} {

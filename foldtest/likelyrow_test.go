@@ -71,6 +71,25 @@ func TestOnlyABusyNodeBeginsAChangeWithItsOwnRow(t *testing.T) {
 	}
 }
 
+func TestMutateBeginsWithARowThatHasATTLOnlyToReplaceThat(t *testing.T) {
+	for name, c := range map[string]struct {
+		stored, written time.Duration
+		reads           bool
+	}{
+		"a renewal":               {stored: time.Hour, written: time.Hour},
+		"a deadline that is kept": {stored: time.Hour, reads: true},
+		"a deadline that is near": {stored: 2 * time.Second, written: time.Hour, reads: true},
+	} {
+		inBank(t, name, func(w *bank) {
+			testkit.Value(w.With(fold.WithTTL(c.stored)).Account.Put(w.Context(), &billingv1.Account{Id: "a"}))
+			if c.written != 0 {
+				w.accounts = w.With(fold.WithTTL(c.written)).Account
+			}
+			w.wantReads(c.reads, func() { testkit.Must(w, changes["Mutate"](w, increment)) })
+		})
+	}
+}
+
 func TestAStaleRowOfTheNodeDecidesNothing(t *testing.T) {
 	for name, change := range changes {
 		inBank(t, name+" writes", func(w *bank) {

@@ -3,6 +3,7 @@ package fold
 import (
 	"context"
 	"sync/atomic"
+	"time"
 
 	"github.com/typedfold/fold/internal/follow/kept"
 	"github.com/typedfold/fold/internal/kv/bulk"
@@ -16,12 +17,15 @@ import (
 // table that several nodes write at once must make few attempts.
 const readsAfterMiss = 64
 
+// leastLifeLeft allows for the error in the fold's estimate of the server's time.
+const leastLifeLeft = 5 * time.Second
+
 // missCount counts the calls that are still to read the bucket.
 type missCount struct{ left atomic.Int32 }
 
 // likelyRow returns the fold's row if the bucket probably has the same, and has no other value at that revision. A
-// caller that finds the row stale calls noteMiss.
-func (w *writer) likelyRow(ctx context.Context, key string) (_ kv.Entry, ok bool) {
+// caller that finds the row stale calls noteMiss. setsTTL is true if the write replaces the row's deadline.
+func (w *writer) likelyRow(ctx context.Context, key string, setsTTL bool) (_ kv.Entry, ok bool) {
 	f, v := w.fold(), w.views[w.desc]
 	if f == nil || v == nil || w.session() != nil || f.ownCallOf(ctx) != nil {
 		return kv.Entry{}, false
@@ -44,7 +48,11 @@ func (w *writer) likelyRow(ctx context.Context, key string) (_ kv.Entry, ok bool
 		return kv.Entry{}, false
 	}
 	row, err := kept.Read(s, key, 0)
-	if err != nil || row == nil || row.Revision <= after || row.TTL != 0 { // a store lacks a row's exact deadline
+	if err != nil || row == nil || row.Revision <= after {
+		return kv.Entry{}, false
+	}
+	// A store lacks the whole TTL that a kept deadline needs. And a server may still have a value that has expired.
+	if row.TTL != 0 && (!setsTTL || row.TTL-row.Age(f.follower.ServerTime()) < leastLifeLeft) {
 		return kv.Entry{}, false
 	}
 	return kv.Entry{Update: row.Update()}, true

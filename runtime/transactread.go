@@ -55,7 +55,7 @@ func (r *txRead) entry() *kv.Entry {
 // beginRead is readForTransaction for a first attempt, which takes the fold's row if it can.
 func (w *writer) beginRead(ctx context.Context, key string) (*txRead, error) {
 	log := w.bucketLog()
-	row, ok := w.likelyRow(ctx, key)
+	row, ok := w.likelyRow(ctx, key, false) // another writer may write the row
 	if !ok {
 		return w.readForTransaction(ctx, key)
 	}

@@ -3,6 +3,7 @@ package follower
 import (
 	"errors"
 
+	"github.com/typedfold/fold/internal/kv/settle"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/repair"
 )
@@ -32,8 +33,12 @@ func (f *Follower) Logs() Logs {
 func (s *Status) noteLogChange(err error) {
 	if rewound := errors.Is(err, kv.ErrLogRewound); rewound || errors.Is(err, kv.ErrLogReplaced) {
 		s.logChanged, s.logs.Rewound = true, rewound
+		_, s.isMove = errors.AsType[*settle.MovedError](err)
 	}
 }
+
+// HasMoved reports whether the log has changed because the fold has probably moved between a mirror and its origin.
+func (s *Status) HasMoved() bool { return s.logChanged && s.isMove }
 
 // countNewLog advances Logs.Updates if a repair has moved the fold to another log. A permit also serves for an expired
 // cursor, so an adoption alone does not tell.

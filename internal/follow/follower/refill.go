@@ -223,6 +223,16 @@ func (f *Follower) countRefilled(messages uint64) (c refillCount, listed uint64,
 	return c, listed, nil
 }
 
+// MayHaveLastingRows reports whether the store has a row that a lost bucket would not get back by itself, or can't
+// tell. The fold reports a store that can't be read.
+func (f *Follower) MayHaveLastingRows() (found bool) {
+	err := store.EachRow(f.ctx, f.cfg.Store, kv.AllKeys(), func(key string, r store.Record) (_ bool, err error) {
+		found, err = f.holdsLastingRow(key, r)
+		return !found, err
+	})
+	return found || err != nil
+}
+
 // holdsLastingRow reports whether the store has a lasting row at a key, given its newest record. A rejected value is no
 // row, but the store may have kept an earlier one.
 func (f *Follower) holdsLastingRow(key string, r store.Record) (bool, error) {

@@ -86,6 +86,7 @@ type Status struct {
 	denied *error
 	// logChanged means that Cursor is a revision of a log that was replaced or rewound. It lasts until a watch opens.
 	logChanged bool
+	isMove     bool // see HasMoved
 	// adopting lasts from the end of a repair that has adopted a log until a watch opens.
 	adopting bool
 	logs     Logs

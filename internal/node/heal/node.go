@@ -26,8 +26,6 @@ type Peering struct {
 	// Joins is true if the node is a member of the fleet. It then listens even before it has seen a limit.
 	Joins   bool
 	Domains func() Domains
-	// HasRows reports whether the store may have a row of one of the node's tables.
-	HasRows func() bool
 }
 
 // node is what the tasks of one fold share.

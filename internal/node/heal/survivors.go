@@ -78,12 +78,15 @@ func (n *node) answerAsSurvivor() {
 			queue = ""
 		}
 
-		if queue == "" || (queue != group.queue && !n.HasRows()) {
+		if queue == "" || (queue != group.queue && !n.f.MayHaveLastingRows()) {
 			group.queue = ""
 			group.join()
 		} else if queue != group.queue {
 			group.queue = queue
 			group.join(natsperm.SurvivorAsk(n.Bucket))
+		}
+		if queue != group.queue { // the next check scans the rows again
+			return task.Next{Rest: time.Second}, nil
 		}
 		return task.Next{}, nil
 	}
@@ -94,10 +97,11 @@ func (n *node) answerAsSurvivor() {
 }
 
 // mayHoldLost reports whether the node's rows may be of a bucket that is gone. It may not know yet why its watch has
-// ended.
+// ended. A node that was pointed at another bucket has lost nothing, and must not stop the new nodes there.
 func (n *node) mayHoldLost(s *follower.Status) bool {
 	hasServed := (s.Hydrated || s.Resumed) && s.Phase != machine.PhaseStopping
-	return hasServed && (s.WatchErr != nil || s.LogChanged()) && n.f.KeepsRowsOfLostBucket()
+	mayBeGone := (s.WatchErr != nil || s.LogChanged()) && !s.HasMoved()
+	return hasServed && mayBeGone && n.f.KeepsRowsOfLostBucket()
 }
 
 // holdsLost reports whether the node knows that the bucket has lost writes which a recovery would take from it.

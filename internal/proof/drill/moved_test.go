@@ -31,6 +31,9 @@ func TestANodeThatMovesBetweenAMirrorAndItsOrigin(t *testing.T) {
 			t.Errorf("with the domain %q the node says %q, want %q", move.domain, status.Error, move.cause)
 		}
 
+		// The node has lost nothing, so it holds no new one back.
+		testkit.Must(l, l.node(eu, "eu-2", t.TempDir(), func(c *fold.Config) { c.Domain = move.domain }).Close())
+
 		command := strings.Trim(regexp.MustCompile("`.*?`").FindString(status.Hint), "`")
 		l.contains(l.host(eu).sh(command+" --yes"), "has switched")
 		l.await("the node applies the delete", 0, func() bool {

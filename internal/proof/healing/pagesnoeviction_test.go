@@ -73,6 +73,16 @@ func TestANewNodeWaitsUntilTheSurvivorOfAnEarlierBucketStops(t *testing.T) {
 	}
 }
 
+func TestANodeWithoutLastingRowsHoldsNoNewNode(t *testing.T) {
+	withLastingRows(t, fold.InMemory(), func(f *plainFleet, first *itemDB) {
+		testkit.Value(first.Tables.Item.DeleteAll(f.ctx, lifev1fold.ItemAll()))
+		f.putRaw("item.stray.0", "not JSON")
+		testkit.Must(f.T, first.Sync(f.ctx))
+		f.recreate()
+		f.begin(f.TempDir()).wantReleased(0)
+	})
+}
+
 // The recovery of nodes on disk is tested with the command, in cmd/fold.
 func TestANewNodeWaitsUntilTheRowsOfASurvivorInMemoryAreWrittenAgain(t *testing.T) {
 	withLastingRows(t, fold.InMemory(), func(f *plainFleet, survivor *itemDB) {

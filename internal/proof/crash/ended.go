@@ -12,7 +12,8 @@ const runtimeExit = 2
 // pebblePath begins the names of Pebble's functions, and of those that it brings along.
 const pebblePath = "github.com/cockroachdb/"
 
-var running = regexp.MustCompile(`(?m)^goroutine \d+ .*\[running.*\]:$`)
+// running matches the head of a running goroutine's trace, which ends with its profiling labels if it has any.
+var running = regexp.MustCompile(`(?m)^goroutine \d+ .*\[running.*\]( \{.*\})?:$`)
 
 // endedByPebble checks that Pebble ended the process, as it does by design when its log or manifest can't be written: with a panic, or
 // a runtime error when that panic unwinds through a lock that Pebble does not hold. Any other exit is a bug in this repository, and is

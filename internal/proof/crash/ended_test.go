@@ -16,6 +16,7 @@ func TestWhoEndedTheProcess(t *testing.T) {
 		fatal = "panic: (*fs.PathError) 0x24\n\tfatal error: sync: unlock of unlocked mutex\n\n" +
 			"goroutine 36 [running]:\ninternal/sync.fatal({0xd1?, 0x24?})\n\t/usr/go/panic.go:1191 +0x18\nsync.(*Mutex).Unlock(...)\n\t/usr/go/mutex.go:65\n"
 		plain  = "panic: injected\n\ngoroutine 7 gp=0x1 m=2 mp=0x3 [running]:\npanic({0xc1, 0x24?})\n\t/usr/go/panic.go:860 +0x13a\n"
+		named  = "panic: injected\n\ngoroutine 9 [running] {\"output-level\": L0, pebble: flush}:\n"
 		pebble = "github.com/cockroachdb/pebble/v2.(*DB).rotateWAL(0x24)\n\t/mod/db.go:2835 +0x2b5\n"
 		ours   = "github.com/typedfold/fold/runtime/store/pebblestore.(*Store).applyBulk.func1()\n\t/fold/bulk.go:67 +0x15c\n"
 		logger = "github.com/typedfold/fold/runtime/store/pebblestore.(*logger).Fatalf(0x2, {0xd1, 0x5})\n\t/fold/logger.go:50 +0x1\n"
@@ -28,6 +29,8 @@ func TestWhoEndedTheProcess(t *testing.T) {
 		pebble bool
 	}{
 		"a panic of Pebble's":                     {2, plain + pebble + ours, true},
+		"one of Pebble's with labels":             {2, named + pebble, true},
+		"one of ours with labels":                 {2, named + ours + pebble, false},
 		"one through a lock":                      {2, fatal + "panic({0xc1?, 0x24?})\n" + pebble + ours, true},
 		"Pebble's fatal errors":                   {2, fatal + goexit + logger + pebble + ours, true},
 		"a panic of ours":                         {2, plain + ours, false},
@@ -36,9 +39,9 @@ func TestWhoEndedTheProcess(t *testing.T) {
 		"one of the command's":                    {2, plain + "main.(*task).fail(0x1)\n\t/fold/faults.go:1 +0x1\n" + pebble, false},
 		"a runtime that gives up":                 {2, "fatal error: all goroutines are asleep - deadlock!\n\ngoroutine 1 [select]:\n" + pebble, false},
 		"a trace with no more than the library's": {2, plain + begun, false},
-		"no trace":                                {2, "flag provided but not defined", false},
-		"another exit":                            {1, plain + pebble, false},
-		"a signal":                                {-1, "", false},
+		"no trace":     {2, "flag provided but not defined", false},
+		"another exit": {1, plain + pebble, false},
+		"a signal":     {-1, "", false},
 	} {
 		if err := endedByPebble(c.code, c.stderr); (err == nil) != c.pebble {
 			t.Errorf("%s: %v", what, err)

@@ -3,6 +3,7 @@ package foldtest_test
 import (
 	"context"
 	"fmt"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -121,6 +122,27 @@ func TestAStaleRowOfTheNodeDecidesNothing(t *testing.T) {
 			w.want(change(w, increment), bucket.ErrTooLarge, 1, "a=100 b=100")
 		})
 	}
+}
+
+// The callers of a busy row hand it on, unless another process competes for it. A stale row is no sign of that.
+func TestAStaleRowOfTheNodeIsNoLostRace(t *testing.T) {
+	inBank(t, "callers of one row", func(w *bank) {
+		const callers = 8
+		w.putUnseen(5)
+		w.log.Inject(kvtest.Fault{At: kvtest.PointWrite, Delay: time.Millisecond}) // so that all callers queue
+		before := w.log.Calls(kvtest.PointRead)
+
+		add := func(a *billingv1.Account, _ bool) (*billingv1.Account, error) { return a, increment(a) }
+		var all sync.WaitGroup
+		for range callers {
+			all.Go(func() { testkit.Value(w.accounts.Mutate(w.Context(), accountKey("a"), add)) })
+		}
+		all.Wait()
+		if reads := w.log.Calls(kvtest.PointRead) - before; reads >= callers {
+			w.Errorf("got %d reads for %d callers, want most to hand the row on", reads, callers)
+		}
+		w.want(nil, nil, 0, "a=13 b=100")
+	})
 }
 
 // Until its next audit, a node may overlook a rewind, and have another value than the bucket at the same revision.

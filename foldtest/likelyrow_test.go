@@ -66,7 +66,7 @@ func TestOnlyABusyNodeBeginsAChangeWithItsOwnRow(t *testing.T) {
 		inBank(t, name, func(w *bank) {
 			w.wantReads(false, func() { w.want(change(w, increment), nil, 1, "a=101 b=100") })
 
-			time.Sleep(2 * time.Second) // the watch may have died meanwhile
+			time.Sleep(2 * time.Second) // on virtual time; an idle node can't tell that its watch is alive
 			w.wantReads(true, func() { w.want(change(w, increment), nil, 2, "a=102 b=100") })
 		})
 	}

@@ -24,8 +24,10 @@ func TestObjectStoreUnreachable(t *testing.T) {
 	defer silent.Close()
 	t.Setenv("AWS_ACCESS_KEY_ID", "key")
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "geheim")
-	url := "s3://bucket/folder?region=us-east-1&use_path_style=true&endpoint=http://user:geheim@" + silent.Addr().String()
-	for _, args := range [][]string{{"artifacts", url}, {"verify", url}, {"import", url, "--to", filepath.Join(t.TempDir(), "x")}} {
+	url := "s3://bucket/folder?region=us-east-1&use_path_style=true&endpoint=http://user:geheim@" +
+		silent.Addr().String()
+	to := filepath.Join(t.TempDir(), "x")
+	for _, args := range [][]string{{"artifacts", url}, {"verify", url}, {"import", url, "--to", to}} {
 		r := run(t, nil, append(args, "--key", "a", "--timeout", "500ms")...)
 		if r.code != cli.ExitUnreachable || strings.Contains(r.out+r.err, "geheim") {
 			t.Errorf("%s: code %d, %s%s", args[0], r.code, r.out, r.err)
@@ -45,7 +47,8 @@ func TestS3RoundTrip(t *testing.T) {
 		t.Errorf("published %+v", e.Published)
 	}
 	args := []string{s.url, "--key", "node/a", "--json"}
-	if l := read[listing](t, run(t, nil, append([]string{"artifacts"}, args...)...)); len(l.Generations) != 1 || !l.Generations[0].Current {
+	l := read[listing](t, run(t, nil, append([]string{"artifacts"}, args...)...))
+	if len(l.Generations) != 1 || !l.Generations[0].Current {
 		t.Errorf("listing %+v", l)
 	}
 	if v := read[verified](t, run(t, nil, append([]string{"verify"}, args...)...)); v.Store.Digest != w.digest(t) {
@@ -54,12 +57,14 @@ func TestS3RoundTrip(t *testing.T) {
 	secret := strings.Replace(s.url, "http%3A%2F%2F", "http%3A%2F%2Fuser%3Ageheim%40", 1)
 	for _, more := range [][]string{nil, {"--json"}} {
 		r := run(t, nil, append([]string{"verify", secret, "--key", "node/a"}, more...)...)
-		if r.code != cli.ExitOK || secret == s.url || strings.Contains(r.out+r.err, "geheim") || !strings.Contains(r.out, "***") {
+		isMasked := !strings.Contains(r.out+r.err, "geheim") && strings.Contains(r.out, "***")
+		if r.code != cli.ExitOK || secret == s.url || !isMasked {
 			t.Errorf("code %d, %s%s", r.code, r.out, r.err)
 		}
 	}
 	to := filepath.Join(t.TempDir(), "new")
-	if i := read[imported](t, run(t, nil, append([]string{"import", "--to", to}, args...)...)); i.Artifact.Name != e.Artifact.Name {
+	i := read[imported](t, run(t, nil, append([]string{"import", "--to", to}, args...)...))
+	if i.Artifact.Name != e.Artifact.Name {
 		t.Errorf("imported %+v", i)
 	}
 	if d := read[difference](t, run(t, nil, "diff", path, to, "--json")); !d.Same || d.Equal != 2 {
@@ -81,12 +86,14 @@ func TestNothingIsExportedForNothing(t *testing.T) {
 	}
 	holdsAll(t, r.err, "no such bucket")
 	s := newShelf(t)
-	r = run(t, nil, "export", path, "--to", to, "--publish", s.url, "--key", "a", "--server", w.srv.URL(), "--bucket", "missing")
+	r = run(t, nil, "export", path, "--to", to, "--publish", s.url, "--key", "a",
+		"--server", w.srv.URL(), "--bucket", "missing")
 	if r.code == cli.ExitOK {
 		t.Errorf("no log: code %d, %s", r.code, r.out)
 	}
 	w.srv.Stop()
-	r = run(t, nil, "export", path, "--to", to, "--publish", s.url, "--key", "a", "--server", w.srv.URL(), "--timeout", "2s")
+	r = run(t, nil, "export", path, "--to", to, "--publish", s.url, "--key", "a",
+		"--server", w.srv.URL(), "--timeout", "2s")
 	if r.code != cli.ExitUnreachable {
 		t.Errorf("no server: code %d, %s", r.code, r.err)
 	}

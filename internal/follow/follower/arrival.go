@@ -14,7 +14,7 @@ type Upcoming struct {
 	Log int64
 	// Reloads is true if the commit is part of a first load, a re-list or a repair, whose updates are not the log's history.
 	Reloads bool
-	// IsPage is true if the updates come from a peer. FillsNewStore is true if they are a part of the first load then.
+	// IsPage reports whether the updates come from a peer, and FillsNewStore whether that page is part of a first load.
 	IsPage, FillsNewStore bool
 	// HasTTLs is false if the store records no TTL.
 	HasTTLs bool

@@ -74,7 +74,7 @@ func (q *Question) IsFor(scope kv.Scope) bool {
 	return err == nil && scope.Covers(asked)
 }
 
-// Supplier is a node that answers.
+// A Supplier answers questions about evicted rows from a node's store.
 type Supplier struct {
 	Rows  store.Getter
 	Scope kv.Scope

@@ -210,7 +210,7 @@ func (x *filler) isOfUse(a *follower.Attempt, peer source) bool {
 		return true
 	}
 
-	// Gaps are only a bound. A peer that has the same ones as a new store may still have received rows within them.
+	// Gaps overstate what a store has missed, so a peer with the same gaps may still have rows that a new store lacks.
 	s := x.f.Status()
 	isUnasked := func(prefix string) bool {
 		return a.Over(prefix).Before != 0 && !slices.Contains(x.search.passed, prefix)

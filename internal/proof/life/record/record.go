@@ -66,7 +66,7 @@ type Record struct {
 	Revisions []uint64 `json:",omitempty"`
 	Term      string   `json:",omitempty"`
 	Scope     Scope    `json:",omitempty"`
-	// Replaced is the stamp from which a Mutate or a transaction has made its write.
+	// Replaced holds the stamp of the value that a Mutate or a transaction read before its write.
 	Replaced string   `json:",omitempty"`
 	View     *View    `json:",omitempty"`
 	Markers  *Markers `json:",omitempty"`

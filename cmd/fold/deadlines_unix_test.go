@@ -17,6 +17,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	matchedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/matched/v1"
 	matched "github.com/typedfold/fold/internal/testkit/foldtest/gen/matched/v1/matchedv1fold"
+	"github.com/typedfold/fold/internal/testkit/nodetest"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -235,6 +236,35 @@ func TestAWrongTTLCanBeUndoneAfterTheRowHasExpired(t *testing.T) {
 			row, found := w.served(noted(""))
 			if !found || row.Value.GetNote() != "permanent" || !row.Expires.IsZero() {
 				t.Errorf("got the row %v, which expires at %v; want the permanent one", row.Value, row.Expires)
+			}
+		})
+	}
+}
+
+func TestAWrongTTLCanBeUndoneByAStoreThatMissedTheExpiry(t *testing.T) {
+	for _, isWrittenLater := range []bool{false, true} {
+		t.Run(fmt.Sprint("written later: ", isWrittenLater), func(t *testing.T) {
+			w := newGateWorld(t, natskv.BucketConfig{})
+			other := testkit.Value(fold.Open(w.ctx, nodetest.Connect(t, w.srv), w.path("other"), matched.Gated,
+				nodetest.Log(t), nodetest.NoBallast))
+			defer func() { testkit.Must(t, other.Close()) }()
+			good := fmt.Sprint(w.put(noted("permanent")).Seq())
+			testkit.Must(t, other.Sync(w.ctx))
+
+			if isWrittenLater {
+				w.put(noted("spoilt"))
+				testkit.Must(t, w.db.Close())
+				testkit.Value(other.With(fold.WithTTL(time.Second)).Client.Put(w.ctx, noted("retiring")))
+			} else {
+				w.put(noted("retiring"), fold.WithTTL(2*time.Second))
+				testkit.Must(t, w.db.Close())
+			}
+			isBuried := func() bool { return w.last(noted("")).Op == kv.OpDelete }
+			testkit.Eventually(t, "the other node deletes the key", isBuried)
+
+			err := w.fold("revert", w.path("store"), "Client", "--to", good, "--yes")
+			if isSpared := isBuried(); isSpared != isWrittenLater || (err != nil) != isWrittenLater {
+				t.Errorf("the revert returns %v, and spares the key: %t; want %t", err, isSpared, isWrittenLater)
 			}
 		})
 	}

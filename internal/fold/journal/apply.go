@@ -103,7 +103,7 @@ func (p *Plan) writeRound(
 // or a rewound log may have given its revision to another.
 func (p *Plan) listAgain(ctx context.Context, b kv.Bucket) error {
 	for _, k := range p.h.keys {
-		k.lastOp, k.lastAt = 0, protocol.Moment{}
+		k.lastOp, k.lastAt, k.isBuried = 0, protocol.Moment{}, false
 	}
 	_, err := p.list(ctx, b)
 	return err
@@ -120,6 +120,9 @@ func (p *Plan) checkKeys(log kv.LogInfo) {
 		seen := protocol.RevertSeen{
 			Head: p.h.Head, Row: s.Now.Written.Revision, Last: k.lastAt, LastIsPut: k.lastOp == kv.OpPut,
 			Evicts: eviction.Of(log.Retention).Evicts(), First: log.First,
+		}
+		if k.isBuried && k.lastAt.Revision > p.h.Head.Revision { // as if the value had only expired
+			seen.Last = protocol.Moment{}
 		}
 		if !protocol.RevertMayWrite(seen) {
 			s.Verdict, found = protocol.RevertLater, true

@@ -144,6 +144,12 @@ func (m Missed) EvictedUpTo(revision uint64) Missed {
 	return m.each(func(g Gaps) Gaps { return g.within(evicted) })
 }
 
+// Under leaves out what is not among some gaps, for the keys with some prefixes.
+func (m Missed) Under(prefixes []string, gaps Gaps) Missed {
+	m.Parts = append(slices.Clone(m.Parts), Part{Prefixes: prefixes, Gaps: gaps})
+	return m
+}
+
 func (m Missed) each(change func(Gaps) Gaps) Missed {
 	m.Gaps = change(m.Gaps)
 	m.Parts = slices.Clone(m.Parts)
@@ -249,6 +255,8 @@ type Record struct {
 	Missed
 	// Shown is set while a new store waits for the rest of the rows that a peer has begun to send.
 	Shown bool `json:"shown,omitempty"`
+	// InferredTo is not 0 if the store had no record. Its rows can then narrow the gaps up to that revision; see Oldest.
+	InferredTo uint64 `json:"-"`
 }
 
 // Bytes returns the record as it is stored.
@@ -283,6 +291,9 @@ func ReadRecord(g store.Getter, facts layout.Facts) (r Record, err error) {
 			r.Missed = AtFirstLoad(doubt)
 		} else if r.AsOf == 0 {
 			r.Missed = AtFirstLoad(min(facts.LoadDoubt, doubt))
+		}
+		if !facts.Loading && facts.UnmarkedTo == 0 {
+			r.InferredTo = doubt
 		}
 	}
 	r.Missed = r.Lose(r.AsOf, doubt)

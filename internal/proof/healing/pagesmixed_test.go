@@ -2,6 +2,7 @@ package healing
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -17,6 +18,8 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	lifev1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/life/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/life/v1/lifev1fold"
+	pairsv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/pairs/v1"
+	"github.com/typedfold/fold/internal/testkit/foldtest/gen/pairs/v1/pairsv1fold"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/recipes/v1/recipesv1fold"
 	runtime "github.com/typedfold/fold/runtime"
 )
@@ -83,6 +86,66 @@ func TestARevertLeavesWhatAPeerHasSent(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Items have a secret, whose earlier values a gap erases, so this test has another table.
+func TestARevertToBeforeAGapUndoesWhatAPeerHasSent(t *testing.T) {
+	withPlainFleet(t, "", func(f *plainFleet, _ *itemDB) {
+		dir := f.TempDir()
+		away, peer := openIn(f, dir, pairsv1fold.Edge), openIn(f, f.TempDir(), pairsv1fold.Edge)
+		both := []pairsv1fold.LeftKey{{ID: "0"}, {ID: "1"}}
+		testkit.Value(away.Tables.Left.Put(f.ctx, &pairsv1.Left{Id: "0"}))
+		good := testkit.Value(away.Tables.Left.Put(f.ctx, &pairsv1.Left{Id: "1"}))
+		testkit.Must(f.T, away.Close())
+		time.Sleep(time.Second)
+		inGap := time.Now()
+		time.Sleep(time.Second)
+		testkit.Value(peer.Tables.Left.Put(f.ctx, &pairsv1.Left{Id: "0", Stamp: "spoilt"}))
+		testkit.Must(f.T, peer.Tables.Left.Delete(f.ctx, both[1]))
+		f.age()
+
+		db := openIn(f, dir, pairsv1fold.Edge)
+		testkit.Must(f.T, db.Sync(f.ctx))
+		for _, c := range []struct {
+			back   fold.RevertOptions
+			unsure []pairsv1fold.LeftKey
+		}{
+			{fold.RevertOptions{ToRevision: runtime.Seq(good.Seq()), DryRun: true}, nil},
+			{fold.RevertOptions{To: inGap, DryRun: true}, both},
+		} {
+			got, err := db.Tables.Left.Revert(f.ctx, pairsv1fold.LeftAll(), c.back)
+			if !slices.Equal(got.Restored, both) || !slices.Equal(got.Unsure, c.unsure) || err != nil {
+				f.Errorf("Revert returns %+v and %v, want it to restore %v, with %v unsure", got, err, both, c.unsure)
+			}
+		}
+	})
+}
+
+func TestARevertToAfterAGapLeavesARowThatAPeerHasRemovedLate(t *testing.T) {
+	withPlainFleet(t, "", func(f *plainFleet, first *itemDB) {
+		dir, peerDir := f.TempDir(), f.TempDir()
+		peer := f.open(peerDir)
+		testkit.Must(f.T, f.open(dir).Close())
+		testkit.Must(f.T, first.Tables.Item.Delete(f.ctx, itemKey("a", 0)))
+		f.age()
+		f.put(first, "b", 1, "")
+		testkit.Must(f.T, errors.Join(peer.Sync(f.ctx), peer.Close(), first.Close()))
+
+		db := f.open(dir)
+		testkit.Must(f.T, db.Sync(f.ctx))
+		f.put(db, "good", 1, "")
+		bad := testkit.Value(db.Tables.Item.Put(f.ctx, &lifev1.Item{Group: "good", Id: "0", Stamp: "spoilt"}))
+		f.wantServed(db, "a", true)
+		f.open(peerDir)
+		time.Sleep(time.Minute)
+		f.wantServed(db, "a", false)
+
+		back := fold.RevertOptions{ToRevision: runtime.Seq(bad.Seq() - 1), DryRun: true}
+		got, err := db.Tables.Item.Revert(f.ctx, lifev1fold.ItemAll(), back)
+		if want := []lifev1fold.ItemKey{itemKey("good", 0)}; !slices.Equal(got.Restored, want) || err != nil {
+			f.Errorf("Revert returns %+v and %v, want it to restore only %v", got, err, want)
+		}
+	})
 }
 
 // The other service drops the rows of one of its tables, so it gets each question besides the node that has the items.
@@ -160,8 +223,17 @@ func (p oldPeer) answer(q oldQuestion) oldAnswer {
 	return a
 }
 
-// runOldPeer makes the peer answer until the test ends. It sends each answer in two parts, which have no numbers.
-func (f *plainFleet) runOldPeer(p oldPeer) {
+func (f *plainFleet) readOldRows(keys ...string) (rows []oldRow) {
+	bucket := testkit.Value(f.js.KeyValue(f.ctx, "edge"))
+	for _, key := range keys {
+		e := testkit.Value(bucket.Get(f.ctx, key))
+		rows = append(rows, oldRow{key, e.Value(), e.Revision(), e.Created().UnixNano()})
+	}
+	return rows
+}
+
+// runOldPeer makes the peer answer until it is stopped. It sends each answer in two parts, which have no numbers.
+func (f *plainFleet) runOldPeer(p oldPeer) (stop func()) {
 	nc := f.connect()
 	handle := func(m *nats.Msg) {
 		var q oldQuestion
@@ -186,6 +258,7 @@ func (f *plainFleet) runOldPeer(p oldPeer) {
 		testkit.Value(nc.QueueSubscribe(fmt.Sprintf("_FOLD.edge.export.edge_%d_%s", created, group), p.queue, handle))
 	}
 	testkit.Must(f.T, nc.Flush())
+	return nc.Close
 }
 
 // testOldPeers starts a new node beside a peer that has the evicted rows, and others that answer that they have none.
@@ -193,11 +266,7 @@ func testOldPeers(t *testing.T, peer oldPeer, others ...oldPeer) {
 	withPlainFleet(t, "", func(f *plainFleet, first *itemDB) {
 		f.put(first, "b", 2, "")
 		testkit.Must(f.T, first.Close())
-		bucket := testkit.Value(f.js.KeyValue(f.ctx, "edge"))
-		for _, key := range []string{"item.a.0", "item.a.1", "item.a.2", "item.b.0", "item.b.1"} {
-			e := testkit.Value(bucket.Get(f.ctx, key))
-			peer.rows = append(peer.rows, oldRow{key, e.Value(), e.Revision(), e.Created().UnixNano()})
-		}
+		peer.rows = f.readOldRows("item.a.0", "item.a.1", "item.a.2", "item.b.0", "item.b.1")
 		f.age()
 		for _, p := range append(others, peer) {
 			f.runOldPeer(p)

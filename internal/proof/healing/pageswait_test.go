@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -267,7 +268,7 @@ func TestFormatOfTheLackFile(t *testing.T) {
 		}
 
 		path := filepath.Join(dir, "lacks-rows.json")
-		f.giveEarlierRecords(dir)
+		f.giveEarlierRecords(dir, 4)
 		testkit.Must(f.T, os.WriteFile(path, []byte(text), 0o600))
 		n := f.begin(dir)
 		n.wantWaiting("that the bucket has evicted")
@@ -283,13 +284,13 @@ func TestFormatOfTheLackFile(t *testing.T) {
 	})
 }
 
-// giveEarlierRecords gives a stopped store the records that release 987aa549 wrote after a first load up to revision 4.
-func (f *plainFleet) giveEarlierRecords(dir string) {
+// giveEarlierRecords gives a stopped store the records that release 987aa549 wrote after a first load up to a revision.
+func (f *plainFleet) giveEarlierRecords(dir string, loadedTo int) {
 	options := pebblestore.Options{BallastBytes: -1, Memory: &pebblestore.Memory{Bytes: 4 << 20}}
 	s := testkit.Value(pebblestore.Open(dir, options))
 	records := &store.Batch{Ops: []store.Op{
 		{Key: store.MetaKey(layout.MetaMissed), Delete: true},
-		{Key: store.MetaKey("load-doubt"), Value: []byte("4")},
+		{Key: store.MetaKey("load-doubt"), Value: []byte(strconv.Itoa(loadedTo))},
 	}}
 	testkit.Must(f.T, errors.Join(s.Apply(f.ctx, records, s.Cursor()), s.Close()))
 }

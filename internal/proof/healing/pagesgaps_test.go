@@ -1,0 +1,151 @@
+package healing
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/nats-io/nats.go"
+	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/typedfold/fold"
+	"github.com/typedfold/fold/internal/testkit"
+)
+
+// This file tests fleets whose first node began after an eviction, so that all nodes report that rows may be missing.
+// They must still know which rows they have loaded. The sleeps are on virtual time.
+
+// beginLate evicts the rows of the first node after it has stopped, and writes the rows b.0 to b.2.
+func (f *plainFleet) beginLate(first *itemDB) {
+	testkit.Must(f.T, first.Close())
+	f.age()
+	writer := f.open(f.TempDir())
+	f.put(writer, "b", 3, "")
+	testkit.Must(f.T, writer.Close())
+}
+
+// wantMissedDelete stops a node, and checks that it learns of a delete from its peer after the marker is evicted.
+func (f *plainFleet) wantMissedDelete(peer, node *itemDB, dir string, opts ...fold.Option) {
+	f.Helper()
+	f.wantDoubt(peer, true)
+	f.wantServed(node, "b", true)
+	testkit.Must(f.T, node.Close())
+	testkit.Must(f.T, peer.Tables.Item.Delete(f.ctx, itemKey("b", 0)))
+	f.age()
+
+	back := f.open(dir, opts...)
+	time.Sleep(time.Minute) // a mirror has no Sync
+	f.wantServed(back, "b", false)
+	f.wantRows(back, 2)
+	if got := back.Status().Unconfirmed; got != 0 {
+		f.Errorf("the node has %d unconfirmed rows, want none", got)
+	}
+}
+
+// addMirror returns the option for the nodes of a new mirror.
+func (f *plainFleet) addMirror(maxBytes int64) fold.Option {
+	config := testkit.Value(f.js.Stream(f.ctx, "KV_edge")).CachedInfo().Config
+	if maxBytes > 0 {
+		config.MaxBytes, config.Discard = maxBytes, jetstream.DiscardOld
+		testkit.Value(f.js.UpdateStream(f.ctx, config))
+	}
+	config.Name, config.Subjects, config.Mirror = "KV_site", nil, &jetstream.StreamSource{Name: "KV_edge"}
+	config.AllowAtomicPublish = false
+	testkit.Value(f.js.CreateStream(f.ctx, config))
+	return func(c *fold.Config) { c.BucketName = "site" }
+}
+
+// putImmortal writes keys of another service that outlive the max age.
+func (f *plainFleet) putImmortal(keys int) {
+	for i := range keys {
+		m := &nats.Msg{Subject: fmt.Sprint("$KV.edge.other.", i), Header: nats.Header{"Nats-TTL": {"never"}}}
+		testkit.Value(f.js.PublishMsg(f.ctx, m))
+	}
+}
+
+// lateSettings change the bucket so that its first revision does not show how far it has evicted. Each returns the
+// option for the nodes, or nil.
+var lateSettings = map[string]func(f *plainFleet) fold.Option{
+	"TTLs": func(f *plainFleet) fold.Option {
+		f.allowTTLs(keptAge)
+		return nil
+	},
+	"many keys that never expire": func(f *plainFleet) fold.Option {
+		f.allowTTLs(keptAge)
+		f.putImmortal(20)
+		return nil
+	},
+	"a mirror":                   func(f *plainFleet) fold.Option { return f.addMirror(0) },
+	"a mirror with a size limit": func(f *plainFleet) fold.Option { return f.addMirror(1 << 20) },
+}
+
+func TestANodeThatBeganLatePassesADeleteOn(t *testing.T) {
+	for name, prepare := range lateSettings {
+		t.Run(name, func(t *testing.T) {
+			withPlainFleet(t, "", func(f *plainFleet, first *itemDB) {
+				option := prepare(f)
+				f.beginLate(first)
+				time.Sleep(time.Second) // for the mirror
+				peer, dir := f.open(f.TempDir(), option), f.TempDir()
+				f.wantMissedDelete(peer, f.open(dir, option), dir, option)
+			})
+		})
+	}
+}
+
+func TestANewNodeWaitsForTheRowsOfANodeThatBeganLate(t *testing.T) {
+	withPlainFleet(t, "", func(f *plainFleet, first *itemDB) {
+		f.allowTTLs(keptAge)
+		f.beginLate(first)
+		dir := f.TempDir()
+		keeper := f.open(dir, fold.Join("keeper", nil))
+		f.age()
+		testkit.Must(f.T, keeper.Close())
+
+		next := f.begin(f.TempDir())
+		next.wantWaiting("have kept rows")
+		f.open(dir)
+		next.wantReleased(3)
+	})
+}
+
+// The rows behind the immortal keys are evicted, although the bucket's first revision is before them.
+func TestImmortalKeysHideNoEvictionFromANewNode(t *testing.T) {
+	withPlainFleet(t, "", func(f *plainFleet, first *itemDB) {
+		f.allowTTLs(keptAge)
+		f.putImmortal(2)
+		f.put(first, "b", 3, "")
+		f.age()
+		f.allowTTLs(time.Hour)
+		f.put(first, "c", 1, "")
+		f.wantRows(f.open(f.TempDir()), 7)
+	})
+}
+
+func TestAStoreOfThePreviousReleasePassesADeleteOn(t *testing.T) {
+	withPlainFleet(t, "", func(f *plainFleet, first *itemDB) {
+		f.beginLate(first)
+		dirs := []string{f.TempDir(), f.TempDir()}
+		for _, dir := range dirs {
+			testkit.Must(f.T, f.open(dir).Close())
+			f.giveEarlierRecords(dir, 6)
+		}
+		f.age()
+		peer := f.open(dirs[0])
+		f.wantMissedDelete(peer, f.open(dirs[1]), dirs[1])
+	})
+}
+
+func TestANodeWithRowsFromThePreviousReleasePassesADeleteOn(t *testing.T) {
+	withPlainFleet(t, "", func(f *plainFleet, first *itemDB) {
+		f.beginLate(first)
+		old := oldPeer{queue: "edge", incomplete: true, rows: f.readOldRows("item.b.0", "item.b.1", "item.b.2")}
+		f.age()
+		stop := f.runOldPeer(old)
+		peer := f.open(f.TempDir())
+		stop()
+
+		dir := f.TempDir()
+		f.wantMissedDelete(peer, f.open(dir), dir)
+	})
+}

@@ -104,7 +104,10 @@ func (g *Group) isBusy(key string) bool {
 func (r *run) now() time.Duration { return time.Since(r.epoch) }
 
 // step passes the inbox to the queue, calls change under the lock, and starts what may run then.
-func (r *run) step(change func()) {
+func (r *run) step(change func()) { r.stepWith(change, r.start) }
+
+// stepWith is step, but calls start for each job that may begin.
+func (r *run) stepWith(change func(), start func(Job)) {
 	r.group.mu.Lock()
 	defer r.group.mu.Unlock()
 	if r.queue != nil {
@@ -114,11 +117,11 @@ func (r *run) step(change func()) {
 		}
 	}
 	change()
-	r.dispatch()
+	r.dispatch(start)
 }
 
 // dispatch starts all jobs that may begin, and sets the timer for the next. The caller holds the lock.
-func (r *run) dispatch() {
+func (r *run) dispatch(start func(Job)) {
 	if r.ctx.Err() != nil {
 		return
 	}
@@ -129,7 +132,7 @@ func (r *run) dispatch() {
 			break
 		}
 		r.group.busy[job.Key] = r.epoch.Add(now)
-		r.workers.Go(func() { r.work(job) })
+		start(job)
 	}
 	if !r.passed && r.queue.Untried() == 0 {
 		r.passed = true
@@ -144,11 +147,29 @@ func (r *run) dispatch() {
 	}
 }
 
-func (r *run) work(job Job) {
+// start runs a job in a new goroutine, which then goes on with others. One for each job would spend much of its time
+// growing its stack.
+func (r *run) start(job Job) {
+	r.workers.Go(func() {
+		for more := true; more; {
+			job, more = r.work(job)
+		}
+	})
+}
+
+// work does a job, and returns one that may begin next, if there is any.
+func (r *run) work(job Job) (next Job, more bool) {
 	result := r.Work(r.ctx, job)
 	result.Jitter = jitter.Fraction()
 	counts := !result.Skipped && r.ctx.Err() == nil // the end of ctx is no failure of the key
-	r.step(func() {
+	keepOrStart := func(free Job) {
+		if more {
+			r.start(free)
+		} else {
+			next, more = free, true
+		}
+	}
+	r.stepWith(func() {
 		if counts {
 			if r.queue.Finish(job, result.Outcome, r.now()) {
 				result.Failed, result.Error = true, spinning
@@ -161,13 +182,14 @@ func (r *run) work(job Job) {
 		for _, other := range r.group.runs { // they go first, so that r can't keep the key to itself
 			if other != r && other.queue != nil {
 				other.queue.Release(job.Key, other.now())
-				other.dispatch()
+				other.dispatch(other.start)
 			}
 		}
-	})
+	}, keepOrStart)
 	if counts && result.Failed {
 		r.logFailure(result, slog.String("key", job.Key))
 	}
+	return next, more
 }
 
 // cleanUp calls Cleanup until it succeeds and asks for no further call.

@@ -2,7 +2,6 @@ package fold
 
 import (
 	"context"
-	"sync/atomic"
 	"time"
 
 	"github.com/typedfold/fold/internal/follow/kept"
@@ -20,9 +19,6 @@ const readsAfterMiss = 64
 // leastLifeLeft allows for the error in the fold's estimate of the server's time.
 const leastLifeLeft = 5 * time.Second
 
-// missCount counts the calls that are still to read the bucket.
-type missCount struct{ left atomic.Int32 }
-
 // likelyRow returns the fold's row if the bucket probably has the same, and has no other value at that revision. A
 // caller that finds the row stale calls noteMiss. setsTTL is true if the write replaces the row's deadline.
 func (w *writer) likelyRow(ctx context.Context, key string, setsTTL bool) (_ kv.Entry, ok bool) {
@@ -30,8 +26,8 @@ func (w *writer) likelyRow(ctx context.Context, key string, setsTTL bool) (_ kv.
 	if f == nil || v == nil || w.session() != nil || f.ownCallOf(ctx) != nil {
 		return kv.Entry{}, false
 	}
-	if misses := &v.t.misses.left; misses.Load() > 0 {
-		misses.Add(-1)
+	if v.t.readsLeft.Load() > 0 {
+		v.t.readsLeft.Add(-1)
 		return kv.Entry{}, false
 	}
 	after, isFresh := f.follower.FreshAfter()
@@ -58,4 +54,4 @@ func (w *writer) likelyRow(ctx context.Context, key string, setsTTL bool) (_ kv.
 	return kv.Entry{Update: row.Update()}, true
 }
 
-func (w *writer) noteMiss() { w.views[w.desc].t.misses.left.Store(readsAfterMiss) }
+func (w *writer) noteMiss() { w.views[w.desc].t.readsLeft.Store(readsAfterMiss) }

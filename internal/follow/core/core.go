@@ -40,7 +40,8 @@ func SetStrict(f Fold) { f.parts().strict.Store(true) }
 // IsStrict reports whether [SetStrict] was called for the fold.
 func IsStrict(f Fold) bool { return f.parts().strict.Load() }
 
-// Holdings is embedded by a fold, as Parts is. H is runtime.Held, which this layer can't import.
+// Holdings gives this module's packages what a fold holds for some keys, without a method that applications would see.
+// A fold embeds it. The type parameter stands for runtime.Held, since this layer can't import that package.
 type Holdings[H any] struct {
 	each func(keys []string, visit func(i int, held H)) error
 }

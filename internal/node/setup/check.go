@@ -28,8 +28,8 @@ type Wanted struct {
 	MayEvict bool
 	// AcceptRoster lets Fix declare the roster complete after a move that was interrupted.
 	AcceptRoster bool
-	// OfSurvivor is the level of the finding that a running node holds the rows of an earlier bucket of this name. If
-	// it is empty, the nodes are not asked.
+	// OfSurvivor says how to report a running node that still holds the rows of an earlier bucket of this name. If it
+	// is empty, Check does not look for such a node.
 	OfSurvivor Level
 }
 

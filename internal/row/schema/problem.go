@@ -56,7 +56,6 @@ const (
 	tableAlsoRead      = 12
 	tableOnAgeOut      = 13
 	tableKeys          = 14
-	partName           = 1
 	partType           = 2
 	partEnc            = 3
 	partGoName         = 4

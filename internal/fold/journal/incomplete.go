@@ -105,7 +105,7 @@ func (p *Plan) addUnknownRows(e *incomplete) {
 			"the journal no longer has the rows that were removed up to %s", Stamp(h.forgotten.UnixNano))
 	}
 	for _, g := range h.gaps {
-		if g.Purged && h.query.Since.Before(g.To) {
+		if (g.Purged || g.hasPeerRemoval) && h.query.Since.Before(g.To) {
 			e.add(another, missed, g.From.Revision, g.To.Revision)
 		}
 	}

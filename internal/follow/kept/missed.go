@@ -255,7 +255,7 @@ type Record struct {
 	Missed
 	// Shown is set while a new store waits for the rest of the rows that a peer has begun to send.
 	Shown bool `json:"shown,omitempty"`
-	// InferredTo is not 0 if the store had no record. Its rows can then narrow the gaps up to that revision; see Oldest.
+	// InferredTo is the end of the first load if the store had no record. Its rows can narrow the gaps up to there.
 	InferredTo uint64 `json:"-"`
 }
 
@@ -293,7 +293,7 @@ func ReadRecord(g store.Getter, facts layout.Facts) (r Record, err error) {
 			r.Missed = AtFirstLoad(min(facts.LoadDoubt, doubt))
 		}
 		if !facts.Loading && facts.UnmarkedTo == 0 {
-			r.InferredTo = doubt
+			r.InferredTo = min(facts.LoadDoubt, doubt)
 		}
 	}
 	r.Missed = r.Lose(r.AsOf, doubt)

@@ -240,16 +240,14 @@ func TestReadRecord(t *testing.T) {
 		"another log":         {foreign, layout.Facts{Audit: lostTo(9)}, missing(Range{0, 9}), false},
 		"once complete":       {completeTo4, layout.Facts{Audit: lostTo(9), LoadDoubt: 2}, missing(Range{4, 9}), false},
 		"loading":             {facts: layout.Facts{Audit: lostTo(9), Loading: true}, want: AtFirstLoad(9)},
-		"with marks due":      {facts: layout.Facts{Audit: lostTo(9), UnmarkedTo: 9}, want: missing(Range{0, 9})},
+		"with marks due":      {facts: layout.Facts{Audit: lostTo(9), LoadDoubt: 9, UnmarkedTo: 9}, want: AtFirstLoad(9)},
 		"began late":          {facts: layout.Facts{Audit: lostTo(9), LoadDoubt: 6}, want: AtFirstLoad(6).Lose(6, 9)},
 	} {
 		c.facts.Log.CreatedUnixNano = log
 		got, err := ReadRecord(apply(t, supplierOf(t, 1, "k"), store.Batch{Ops: c.ops}), c.facts)
 		testkit.Must(t, err)
 		want := Record{Log: log, Missed: c.want, Shown: c.shown}
-		if slices.Contains([]string{"another log", "once complete", "began late"}, name) {
-			want.InferredTo = 9
-		}
+		want.InferredTo = map[string]uint64{"once complete": 2, "began late": 6}[name]
 		checkEqual(t, name, got, want)
 	}
 

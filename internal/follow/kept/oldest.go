@@ -1,6 +1,7 @@
 package kept
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"math"
@@ -16,44 +17,47 @@ import (
 //	revision 2   b = 1   its oldest row
 //	revision 3   c = 1   ◄ the end of its first load
 //
-// If the store has no row c, it has applied a delete. Limits evict in order, so to miss revision 3 it would have had to
-// miss b as well, or to mark b as unconfirmed.
+// If the store has no row c, it has applied a delete. Limits evict in order, so the log had revision 3 when the store
+// loaded b. That does not hold if the store, or one that it was copied from, has had a loss since. Unconfirmed rows are
+// the sign of that.
 
-// Oldest has the revision of the oldest row that gives such a proof, for the prefix of each table.
+// Witnesses selects the rows that give such a proof.
+type Witnesses struct {
+	// Tables are those of LostInOrder.
+	Tables []Table
+	// Only the revisions after After, up to UpTo, count.
+	After, UpTo uint64
+}
+
+func (w Witnesses) inRange(revision uint64) bool { return w.After < revision && revision <= w.UpTo }
+
+// has reports whether a row is a witness. One that never expires is not, since later ones may be evicted before it.
+func (w Witnesses) has(row *Row) bool {
+	owns := func(t Table) bool { return t.Owns(row.Key) }
+	return w.inRange(row.Revision) && row.TTL >= 0 && !row.Unconfirmed && slices.ContainsFunc(w.Tables, owns)
+}
+
+// Oldest has, for the prefixes of some tables, a revision from which a store has missed nothing in its first load.
 type Oldest map[string]uint64
 
-// Note adds a row of a store with some kept tables.
-func (o Oldest) Note(tables []Table, row *Row) {
-	proves := row.Revision != 0 && !row.Unconfirmed && row.TTL >= 0
-	for _, t := range tables {
-		if proves && o.wouldLower(t.Prefix, row.Revision) && t.Owns(row.Key) {
-			o[t.Prefix] = row.Revision
-		}
-	}
-}
-
-func (o Oldest) wouldLower(prefix string, revision uint64) bool {
-	oldest, found := o[prefix]
-	return !found || revision < oldest
-}
-
-// ReadOldest returns the Oldest of a store. The rows up to the revision after don't count.
-func ReadOldest(ctx context.Context, g store.Getter, tables []Table, after uint64) (Oldest, error) {
+// Read returns the oldest witness of a store under the prefix of each table.
+func (w Witnesses) Read(ctx context.Context, g store.Getter) (Oldest, error) {
 	byPrefix := map[string][]Table{}
-	for _, t := range tables {
+	for _, t := range w.Tables {
 		byPrefix[t.Prefix] = append(byPrefix[t.Prefix], t)
 	}
 
-	o := Oldest{}
+	oldest := Oldest{}
 	for prefix, tables := range byPrefix {
+		older := Witnesses{Tables: tables, After: w.After, UpTo: w.UpTo}
 		err := EachRecord(ctx, g, prefix, "", func(storeKey, raw []byte) (bool, error) {
 			r, err := store.ParseRecord(raw)
-			if err != nil || r.Version.Seq() <= after || !o.wouldLower(prefix, r.Version.Seq()) {
+			if err != nil || !older.inRange(r.Version.Seq()) {
 				return true, err
 			}
 			row, err := Read(g, store.NATSKey(storeKey), 0)
-			if row != nil {
-				o.Note(tables, row)
+			if row != nil && older.has(row) {
+				oldest[prefix], older.UpTo = row.Revision, row.Revision-1
 			}
 			return true, err
 		})
@@ -61,10 +65,46 @@ func ReadOldest(ctx context.Context, g store.Getter, tables []Table, after uint6
 			return nil, err
 		}
 	}
-	return o, nil
+	return oldest, nil
 }
 
-// Narrow leaves out of m what the rows rule out. They say nothing about the revisions after asOf.
+// Senders has the revision of the oldest witness in the pages of each peer of that release. Any of them may answer for
+// a page, and one that began early proves nothing about the pages of another.
+type Senders map[string]uint64
+
+const noWitness = math.MaxUint64
+
+// NotePage adds a page. An unconfirmed row or an unknown sender voids the proof.
+func (w Witnesses) NotePage(s Senders, page *Page) {
+	isMarked := func(row PageRow) bool { return row.Unconfirmed }
+	if page.Sender == "" || slices.ContainsFunc(page.Rows, isMarked) {
+		s[""] = noWitness
+		return
+	}
+	oldest := cmp.Or(s[page.Sender], noWitness)
+	for i := range page.Rows {
+		if row := &page.Rows[i].Row; row.Revision < oldest && w.has(row) {
+			oldest = row.Revision
+		}
+	}
+	s[page.Sender] = oldest
+}
+
+// OfAll returns what holds for a store that has taken all those pages.
+func (w Witnesses) OfAll(s Senders) Oldest {
+	oldest := Oldest{}
+	for _, revision := range s {
+		if revision == noWitness {
+			return nil
+		}
+		for _, t := range w.Tables {
+			oldest[t.Prefix] = max(oldest[t.Prefix], revision)
+		}
+	}
+	return oldest
+}
+
+// Narrow leaves out of m what o rules out. It says nothing about the revisions after asOf.
 func (o Oldest) Narrow(m Missed, asOf uint64) Missed {
 	for _, prefix := range slices.Sorted(maps.Keys(o)) {
 		m = m.Under([]string{prefix}, AtFirstLoad(min(o[prefix]-1, asOf)).Lose(asOf, math.MaxUint64).Gaps)

@@ -22,13 +22,33 @@ func TestOnlyAConfirmedMortalRowOfATableIsItsOldest(t *testing.T) {
 		{Key: store.AppendKey(nil, store.SpaceUnconfirmed, "a.marked"), Value: []byte{}}, store.TTLOp(&never),
 	}})
 
-	tables := []Table{tableUnder("a."), tableUnder("b."), tableUnder("empty.")}
-	checkEqual(t, "all rows", testkit.Value(ReadOldest(t.Context(), s, tables, 0)), Oldest{"a.": 4, "b.": 7})
-	checkEqual(t, "after revision 4", testkit.Value(ReadOldest(t.Context(), s, tables, 4)), Oldest{"a.": 5, "b.": 7})
+	w := Witnesses{Tables: []Table{tableUnder("a."), tableUnder("b."), tableUnder("empty.")}, UpTo: 7}
+	checkEqual(t, "all rows", testkit.Value(w.Read(t.Context(), s)), Oldest{"a.": 4, "b.": 7})
+	w.After, w.UpTo = 4, 6
+	checkEqual(t, "revisions 5 and 6", testkit.Value(w.Read(t.Context(), s)), Oldest{"a.": 5})
+}
 
-	imported := Oldest{}
-	imported.Note(tables, &Row{Key: "a.imported"})
-	checkEqual(t, "a row without a revision", imported, Oldest{})
+func TestEachSenderNeedsAWitnessOfItsOwn(t *testing.T) {
+	row := func(key string, revision uint64) PageRow { return PageRow{Row: Row{Key: key, Revision: revision}} }
+	from := func(sender string, rows ...PageRow) Page { return Page{Sender: sender, Rows: rows} }
+	marked := PageRow{Row: Row{Key: "a.marked", Revision: 6, Unconfirmed: true}}
+	first := from("p", row("a.imported", 0), row("a.1-other", 1), row("a.2", 5), row("a.3", 3))
+	for name, c := range map[string]struct {
+		pages []Page
+		want  Oldest
+	}{
+		"one peer":                   {[]Page{first, from("p", row("a.4", 8)), from("p")}, Oldest{"a.": 3}},
+		"a peer that began later":    {[]Page{first, from("q", row("a.4", 8)), first}, Oldest{"a.": 8}},
+		"a peer without a witness":   {[]Page{first, from("q")}, nil},
+		"a peer that has had a loss": {[]Page{first, from("p", row("a.4", 2), marked), first}, nil},
+		"several services":           {[]Page{from("", first.Rows...)}, nil},
+	} {
+		w, senders := Witnesses{Tables: []Table{tableUnder("a.")}, UpTo: 9}, Senders{}
+		for _, page := range c.pages {
+			w.NotePage(senders, &page)
+		}
+		checkEqual(t, name, w.OfAll(senders), c.want)
+	}
 }
 
 func TestTheOldestRowsNarrowOnlyTheGapsThatTheyKnowOf(t *testing.T) {

@@ -28,15 +28,17 @@ type Seeker interface {
 }
 
 // FirstMortal returns the revision of the log's first mortal message from a revision on. It returns false if there is
-// none, or if a few reads don't find it.
-func FirstMortal(ctx context.Context, log Seeker, from uint64) (revision uint64, found bool) {
+// none, or if a few reads don't find it. info is a recent reading of the log.
+func FirstMortal(ctx context.Context, log Seeker, info kv.LogInfo, from uint64) (revision uint64, found bool) {
 	const maxReads = 16
 	for i := 0; i < maxReads && log != nil; i++ {
 		e, err := log.EntryFrom(ctx, from)
 		if err != nil {
 			break
 		}
-		if !kv.Reserved(e.Key) && e.TTL >= 0 {
+		// A mirror that does not allow TTLs shows none, but still spares the immortal messages of its origin.
+		isOverdue := Of(info.Retention).ByAge() && unixNano(info.ServerTime)-e.UnixNano > int64(info.Retention.MaxAge)
+		if !kv.Reserved(e.Key) && e.TTL >= 0 && !isOverdue {
 			return e.Version.Seq(), true
 		}
 		from = e.Version.Seq() + 1

@@ -23,7 +23,9 @@ func (m messages) EntryFrom(_ context.Context, revision uint64) (kv.Entry, error
 }
 
 func TestFirstMortal(t *testing.T) {
+	info := kv.LogInfo{Retention: kv.Retention{MaxAge: time.Hour}, ServerTime: time.Unix(1800, 0)}
 	plain, never, short := kv.Update{Key: "a"}, kv.Update{Key: "b", TTL: -1}, kv.Update{Key: "c", TTL: time.Second}
+	overdue := kv.Update{Key: "d", UnixNano: -int64(time.Hour)}
 	for name, c := range map[string]struct {
 		log  messages
 		want uint64
@@ -32,10 +34,11 @@ func TestFirstMortal(t *testing.T) {
 		"a value with a TTL":       {messages{short, plain}, 10},
 		"behind an immortal value": {messages{never, never, plain}, 12},
 		"behind a reserved key":    {messages{{Key: kv.FenceKey(1)}, plain}, 11},
+		"behind an overdue value":  {messages{overdue, plain}, 11},
 		"only immortal values":     {messages{never}, 0},
 		"behind too many of them":  {append(slices.Repeat(messages{never}, 16), plain), 0},
 	} {
-		if got, found := FirstMortal(t.Context(), c.log, 1); got != c.want || found != (c.want != 0) {
+		if got, found := FirstMortal(t.Context(), c.log, info, 1); got != c.want || found != (c.want != 0) {
 			t.Errorf("%s: got revision %d and %t, want %d", name, got, found, c.want)
 		}
 	}

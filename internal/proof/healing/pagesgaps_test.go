@@ -122,6 +122,21 @@ func TestImmortalKeysHideNoEvictionFromANewNode(t *testing.T) {
 	})
 }
 
+func TestImmortalKeysHideNoEvictionOnAMirrorWithoutTTLs(t *testing.T) {
+	withPlainFleet(t, "", func(f *plainFleet, first *itemDB) {
+		site := f.addMirror(0)
+		time.Sleep(time.Second)
+		f.open(f.TempDir(), site)
+		f.allowTTLs(keptAge)
+		f.putImmortal(1)
+		f.put(first, "b", 3, "")
+		f.age()
+		f.put(first, "c", 1, "")
+		time.Sleep(time.Second)
+		f.wantRows(f.open(f.TempDir(), site), 7)
+	})
+}
+
 func TestAStoreOfThePreviousReleasePassesADeleteOn(t *testing.T) {
 	withPlainFleet(t, "", func(f *plainFleet, first *itemDB) {
 		f.beginLate(first)

@@ -82,8 +82,8 @@ func (f *Follower) hasEnded(ctx context.Context, log kv.LogInfo) func(key string
 	}
 }
 
-// firstMortal returns the revision of the log's first mortal message, or a later one if it can't tell. For a log without
-// reserved keys, it returns the first revision.
+// firstMortal returns the revision of the log's first mortal message, or a later one if it can't tell. For a log
+// without reserved keys, it returns the first revision.
 func (f *Follower) firstMortal(ctx context.Context, log kv.LogInfo) uint64 {
 	if log.Reserved == 0 {
 		return log.First

@@ -225,6 +225,7 @@ func TestReadRecord(t *testing.T) {
 	foreign := stored(Record{Log: log + 1, Missed: missing(Range{8, 9}), Shown: true})
 	completeTo4 := []store.Op{metaOp("complete", "4")}
 	lostTo := func(at uint64) kv.PendingAudit { return kv.PendingAudit{Why: kv.AuditListing, At: at} }
+	marksDue := layout.Facts{Audit: lostTo(9), LoadDoubt: 9, UnmarkedTo: 9}
 
 	for name, c := range map[string]struct {
 		ops   []store.Op
@@ -240,7 +241,7 @@ func TestReadRecord(t *testing.T) {
 		"another log":         {foreign, layout.Facts{Audit: lostTo(9)}, missing(Range{0, 9}), false},
 		"once complete":       {completeTo4, layout.Facts{Audit: lostTo(9), LoadDoubt: 2}, missing(Range{4, 9}), false},
 		"loading":             {facts: layout.Facts{Audit: lostTo(9), Loading: true}, want: AtFirstLoad(9)},
-		"with marks due":      {facts: layout.Facts{Audit: lostTo(9), LoadDoubt: 9, UnmarkedTo: 9}, want: AtFirstLoad(9)},
+		"with marks due":      {facts: marksDue, want: AtFirstLoad(9)},
 		"began late":          {facts: layout.Facts{Audit: lostTo(9), LoadDoubt: 6}, want: AtFirstLoad(6).Lose(6, 9)},
 	} {
 		c.facts.Log.CreatedUnixNano = log

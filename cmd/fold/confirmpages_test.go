@@ -2,11 +2,9 @@ package main
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/nats-io/nats.go"
 
@@ -21,7 +19,6 @@ import (
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/internal/testkit/nodetest"
 	runtime "github.com/typedfold/fold/runtime"
-	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
@@ -176,28 +173,6 @@ func TestConfirmOfAStoppedStoreServesItsRowsToAWaitingNode(t *testing.T) {
 			f.wantNoDoubt(n.lossNode, f.add("next", ""))
 		})
 	}
-}
-
-func TestConfirmEndsTheReportOfANodeWhoseBucketHasOnlyTTLs(t *testing.T) {
-	f := newLossFleet(t, natskv.BucketConfig{MessageTTL: natskv.Required}, natstest.Options{})
-	ctx := testkit.Context(t)
-	f.set("stays", "a.1", "a.2")
-	n := f.add("node", "")
-	f.stop(n)
-
-	testkit.Value(f.bucket.Put(ctx, "brief", nil, kv.PutOptions{TTL: time.Second}))
-	testkit.Eventually(t, "the value expires", func() bool {
-		_, err := f.bucket.Entry(ctx, "brief")
-		return errors.Is(err, kv.ErrKeyNotFound)
-	})
-	f.set("later", "a.3")
-	f.start(n)
-	f.catchUp(n)
-	isReported := func() bool { return strings.Contains(n.db.Status().Owed, kv.AuditListing.String()) }
-	testkit.Eventually(t, "the node reports that rows may be missing", isReported)
-
-	holdsAll(t, f.expect(t, cli.ExitOK, "confirm", n.dir, "--yes"), "Declared", "other nodes keep their alert")
-	f.wantNoDoubt(n)
 }
 
 func TestConfirmOfARunningNodeLetsTheOthersTakeItsRows(t *testing.T) {

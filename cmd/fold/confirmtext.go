@@ -18,7 +18,7 @@ func (x *confirmRun) text() string {
 	if x.alone {
 		return fmt.Sprintf("%s the rows in %s correct, although the node may have missed a write or a delete up to "+
 			"revision %d.\nNo artifact is published, so no row changes, and other nodes keep their alert.\n",
-			verb, x.Path, x.doubtedUpTo())
+			verb, x.Path, x.facts.PurgeSeen)
 	}
 	fmt.Fprintf(&b, "%s the rows in %s correct for the nodes of bucket %q (cursor %s).\n",
 		verb, x.Path, x.Bucket, revision(x.Cursor))

@@ -75,7 +75,7 @@ func (x *filler) run(ctx context.Context) (task.Next, error) {
 	if s = x.f.Status(); !s.Loaded {
 		return task.Next{}, nil
 	}
-	if !s.AwaitsRows && !x.hasDoubt(&s) && !x.isConfirmed(&s) {
+	if !s.AwaitsRows && !x.hasDoubt(&s) {
 		if s.PendingAudit.Why != 0 { // a sign of a purge, or a new limit, sends no signal
 			return task.After(listenEvery), nil
 		}

@@ -266,8 +266,6 @@ func (a *Attempt) Narrow(ctx context.Context, bound kept.Missed) error {
 		if r.AsOf <= a.AsOf { // a later loss may be later than the reading too
 			r.Missed = r.Filled(scope, scope, bound, r.AsOf)
 		}
-		r.InferredTo = 0 // a pass may now add single old rows
-
 		if !r.Equal(was) && !f.fill.awaits { // the node's offers come from the store
 			f.commitRecords()
 		}

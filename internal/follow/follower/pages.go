@@ -146,15 +146,15 @@ func (p *Pass) passedBeforeLoss(snap store.Snapshot) (uint64, error) {
 	return passed.CompleteTo, err
 }
 
-// Finish records that the store has had all pages. oldest narrows what the peer's offer says that it may have missed.
-func (p *Pass) Finish(ctx context.Context, oldest kept.Oldest) error {
+// Finish records that the store has had all pages.
+func (p *Pass) Finish(ctx context.Context) error {
 	f, scope := p.f, kept.PrefixesOf(p.f.cfg.Scope)
 	err := p.change(ctx, false, func() machine.Input {
 		r := &f.fill.record
 		for _, revisions := range p.outdated {
 			f.fill.declined = f.fill.declined.With(revisions)
 		}
-		theirs := oldest.Narrow(p.offer.Missed, p.AsOf).Declined(f.fill.declined, p.prefixes, p.AsOf)
+		theirs := p.offer.Missed.Declined(f.fill.declined, p.prefixes, p.AsOf)
 		r.Missed, r.Shown = r.AfterPass(scope, p.prefixes, theirs, p.AsOf), false
 		coversScope := slices.Equal(p.prefixes, scope)
 		isChecked := p.ListsAll && coversScope && !p.leftUnchecked

@@ -144,9 +144,9 @@ func (m Missed) EvictedUpTo(revision uint64) Missed {
 	return m.each(func(g Gaps) Gaps { return g.within(evicted) })
 }
 
-// Under leaves out what is not among some gaps, for the keys with some prefixes.
-func (m Missed) Under(prefixes []string, gaps Gaps) Missed {
-	m.Parts = append(slices.Clone(m.Parts), Part{Prefixes: prefixes, Gaps: gaps})
+// EvictedUnder is EvictedUpTo for the keys with some prefixes.
+func (m Missed) EvictedUnder(prefixes []string, revision uint64) Missed {
+	m.Parts = append(slices.Clone(m.Parts), Part{Prefixes: prefixes, Gaps: AtFirstLoad(revision).Gaps})
 	return m
 }
 
@@ -255,8 +255,6 @@ type Record struct {
 	Missed
 	// Shown is set while a new store waits for the rest of the rows that a peer has begun to send.
 	Shown bool `json:"shown,omitempty"`
-	// InferredTo is the end of the first load if the store had no record. Its rows can narrow the gaps up to there.
-	InferredTo uint64 `json:"-"`
 }
 
 // Bytes returns the record as it is stored.
@@ -291,9 +289,6 @@ func ReadRecord(g store.Getter, facts layout.Facts) (r Record, err error) {
 			r.Missed = AtFirstLoad(doubt)
 		} else if r.AsOf == 0 {
 			r.Missed = AtFirstLoad(min(facts.LoadDoubt, doubt))
-		}
-		if !facts.Loading && facts.UnmarkedTo == 0 {
-			r.InferredTo = min(facts.LoadDoubt, doubt)
 		}
 	}
 	r.Missed = r.Lose(r.AsOf, doubt)

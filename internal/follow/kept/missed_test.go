@@ -225,7 +225,6 @@ func TestReadRecord(t *testing.T) {
 	foreign := stored(Record{Log: log + 1, Missed: missing(Range{8, 9}), Shown: true})
 	completeTo4 := []store.Op{metaOp("complete", "4")}
 	lostTo := func(at uint64) kv.PendingAudit { return kv.PendingAudit{Why: kv.AuditListing, At: at} }
-	marksDue := layout.Facts{Audit: lostTo(9), LoadDoubt: 9, UnmarkedTo: 9}
 
 	for name, c := range map[string]struct {
 		ops   []store.Op
@@ -241,15 +240,12 @@ func TestReadRecord(t *testing.T) {
 		"another log":         {foreign, layout.Facts{Audit: lostTo(9)}, missing(Range{0, 9}), false},
 		"once complete":       {completeTo4, layout.Facts{Audit: lostTo(9), LoadDoubt: 2}, missing(Range{4, 9}), false},
 		"loading":             {facts: layout.Facts{Audit: lostTo(9), Loading: true}, want: AtFirstLoad(9)},
-		"with marks due":      {facts: marksDue, want: AtFirstLoad(9)},
 		"began late":          {facts: layout.Facts{Audit: lostTo(9), LoadDoubt: 6}, want: AtFirstLoad(6).Lose(6, 9)},
 	} {
 		c.facts.Log.CreatedUnixNano = log
 		got, err := ReadRecord(apply(t, supplierOf(t, 1, "k"), store.Batch{Ops: c.ops}), c.facts)
 		testkit.Must(t, err)
-		want := Record{Log: log, Missed: c.want, Shown: c.shown}
-		want.InferredTo = map[string]uint64{"once complete": 2, "began late": 6}[name]
-		checkEqual(t, name, got, want)
+		checkEqual(t, name, got, Record{Log: log, Missed: c.want, Shown: c.shown})
 	}
 
 	s := apply(t, supplierOf(t, 1, "k"), store.Batch{Ops: []store.Op{metaOp(layout.MetaMissed, "{")}})

@@ -48,8 +48,6 @@ type Page struct {
 	Error string `json:"error,omitempty"`
 	// Rows are in the order of the question.
 	Rows []PageRow `json:"-"`
-	// Sender is set if the page is the answer of a single node of an earlier release.
-	Sender string `json:"-"`
 }
 
 // PageRow is a row of a page.

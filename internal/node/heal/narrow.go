@@ -2,9 +2,6 @@ package heal
 
 import (
 	"context"
-	"errors"
-	"maps"
-	"slices"
 
 	"github.com/typedfold/fold/internal/follow/follower"
 	"github.com/typedfold/fold/internal/follow/kept"
@@ -20,19 +17,11 @@ import (
 // narrow uses a reading of the log from after the attempt has settled.
 func (x *filler) narrow(ctx context.Context, a *follower.Attempt, log kv.LogInfo) error {
 	bound := kept.AtFirstLoad(x.evictedUpTo(log))
-	prefixes := x.prefixesOf(x.lostInOrder(log))
+	prefixes := x.lostInOrder(log)
 	if missedTo := a.UpTo(prefixes); !firstIsMortal(log) && missedTo != 0 && missedTo >= log.First {
 		if limited, isKnown := x.limitedUpTo(ctx, log, missedTo); isKnown {
-			bound = bound.Under(prefixes, kept.AtFirstLoad(limited).Gaps)
+			bound = bound.EvictedUnder(prefixes, limited)
 		}
-	}
-
-	if a.InferredTo != 0 && x.f.Status().Unconfirmed == 0 {
-		oldest, err := x.readOldest(ctx, x.witnesses(log))
-		if err != nil {
-			return err
-		}
-		bound = oldest.Narrow(bound, a.InferredTo)
 	}
 	return a.Narrow(ctx, bound)
 }
@@ -40,18 +29,6 @@ func (x *filler) narrow(ctx context.Context, a *follower.Attempt, log kv.LogInfo
 // firstIsMortal reports whether a log can't have a message that never expires. A mirror spares those of its origin,
 // even if it does not allow TTLs itself.
 func firstIsMortal(log kv.LogInfo) bool { return !log.Mirror && !eviction.Of(log.Retention).ByTTL() }
-
-// witnesses returns the rows that show what a store of an earlier release has not missed.
-func (x *filler) witnesses(log kv.LogInfo) kept.Witnesses {
-	if eviction.MaySkip(log) {
-		return kept.Witnesses{}
-	}
-	w := kept.Witnesses{Tables: x.lostInOrder(log), UpTo: log.Last}
-	if hidesTTLs := log.Mirror && !eviction.Of(log.Retention).ByTTL(); hidesTTLs {
-		w.UpTo = max(log.First, 1) - 1
-	}
-	return w
-}
 
 // evictedUpTo returns a revision after which the log has evicted nothing.
 func (x *filler) evictedUpTo(log kv.LogInfo) uint64 {
@@ -61,19 +38,12 @@ func (x *filler) evictedUpTo(log kv.LogInfo) uint64 {
 	return eviction.UpTo(log)
 }
 
-// lostInOrder is kept.LostInOrder for the node's tables.
-func (x *filler) lostInOrder(log kv.LogInfo) []kept.Table {
+// lostInOrder is kept.LostInOrder for the node's tables and scope.
+func (x *filler) lostInOrder(log kv.LogInfo) []string {
 	if !eviction.LimitsKeepOrder(log) {
 		return nil
 	}
-	return kept.LostInOrder(x.f.KeptTables(), eviction.Of(log.Retention).ByTTL())
-}
-
-func (x *filler) prefixesOf(tables []kept.Table) (prefixes []string) {
-	for _, t := range tables {
-		prefixes = append(prefixes, t.Prefix)
-	}
-	return kept.Overlap(prefixes, x.scope)
+	return kept.Overlap(kept.LostInOrder(x.f.KeptTables(), eviction.Of(log.Retention).ByTTL()), x.scope)
 }
 
 // limitedUpTo returns a revision after which no max age or size limit has evicted a message of the log. It does not ask
@@ -112,20 +82,9 @@ func (x *filler) headOf(ctx context.Context, bucket kv.Watcher, log kv.LogInfo) 
 	seeker := capability.OfBucket(bucket).Seeker
 	first, found := eviction.FirstMortal(ctx, seeker, log, log.First)
 	if !found && log.Messages > log.Reserved { // the store may know a way past many rows that never expire
-		mayBeListed := kept.Witnesses{Tables: x.f.KeptTables(), After: max(log.First, 1) - 1, UpTo: log.Last}
-		oldest, _ := x.readOldest(ctx, mayBeListed) // the fold reports a store that fails
-		if len(oldest) > 0 {
-			first, found = eviction.FirstMortal(ctx, seeker, log, slices.Min(slices.Collect(maps.Values(oldest))))
+		if from, _ := kept.OldestMortal(ctx, x.f.Store(), log.First); from != 0 { // the fold reports a store that fails
+			first, found = eviction.FirstMortal(ctx, seeker, log, from)
 		}
 	}
 	return max(first, 1) - 1, found
-}
-
-func (x *filler) readOldest(ctx context.Context, w kept.Witnesses) (kept.Oldest, error) {
-	snap, err := x.f.Store().Snapshot()
-	if err != nil {
-		return nil, err
-	}
-	oldest, err := w.Read(ctx, snap)
-	return oldest, errors.Join(err, snap.Close())
 }

@@ -69,25 +69,19 @@ func (x *filler) findOldGroup(ctx context.Context, series, group string) (oldGro
 	return g, end, err
 }
 
-// oldAnswer is the answer of one node.
-type oldAnswer struct {
-	kept.Answer
-	sender string
-}
-
 // ask returns the answers of all services, without the refusals.
-func (o oldGroup) ask(ctx context.Context, q *kept.Question) (answers []oldAnswer, _ peerask.Ending, _ error) {
+func (o oldGroup) ask(ctx context.Context, q *kept.Question) (answers []kept.Answer, _ peerask.Ending, _ error) {
 	asked := rowQuestion(o.nc, o.bucket, o.subject, q, o.tables)
 	if o.services == 0 {
 		asked.window = offerWindow
 	} else {
 		asked.patience = pageTimeout
 	}
-	end, err := asked.ask(ctx, func(sender string, text []byte) bool {
+	end, err := asked.ask(ctx, func(text []byte) bool {
 		var answer kept.Answer
 		// A newer node in the same group is only as good if it has missed nothing.
 		if json.Unmarshal(text, &answer) == nil && answer.Error == "" && !(answer.Offers && answer.Incomplete) {
-			answers = append(answers, oldAnswer{answer, sender})
+			answers = append(answers, answer)
 		}
 		return len(answers) == o.services && o.services > 0
 	})
@@ -96,7 +90,7 @@ func (o oldGroup) ask(ctx context.Context, q *kept.Question) (answers []oldAnswe
 
 // page returns the rows as of the revision q.AsOf. They come with their values, whatever q says.
 func (o oldPeers) page(ctx context.Context, q *kept.PageQuestion) (*kept.Page, error) {
-	var answers []oldAnswer
+	var answers []kept.Answer
 	for _, g := range o {
 		more, _, err := g.ask(ctx, &kept.Question{Old: kept.Old{UpTo: q.AsOf}, Prefix: q.Prefix, After: q.After})
 		if err != nil {
@@ -109,9 +103,6 @@ func (o oldPeers) page(ctx context.Context, q *kept.PageQuestion) (*kept.Page, e
 	}
 
 	page := &kept.Page{Settled: q.AsOf, Cursor: q.AsOf}
-	if len(answers) == 1 {
-		page.Sender = answers[0].sender
-	}
 	inOrder := func(key string) string { return string(store.AppendKey(nil, store.SpaceData, key)) }
 	newest := map[string]int{} // positions in page.Rows
 	for _, answer := range answers {

@@ -246,7 +246,7 @@ func (x *filler) takeFrom(ctx context.Context, a *follower.Attempt, peer source,
 		return 0, nil
 	}
 	if err == nil {
-		err = p.pass.Finish(ctx, p.witnesses.OfAll(p.senders))
+		err = p.pass.Finish(ctx)
 	}
 	if err != nil {
 		return p.pages - pages, err
@@ -284,15 +284,11 @@ type paging struct {
 	began, logged time.Time
 	// hasOwnRow is true once a page has listed a row of one of the node's kept tables.
 	hasOwnRow bool
-	// senders shows what the peers of an earlier release have not missed, by the witnesses in their pages.
-	senders   kept.Senders
-	witnesses kept.Witnesses
 }
 
 func (x *filler) newPaging(pass *follower.Pass, prefixes []string, log kv.LogInfo) *paging {
 	p := &paging{filler: x, pass: pass, prefixes: prefixes, began: time.Now(), logged: time.Now()}
 	p.next.UpTo, p.next.Values, p.next.ValuesAfter = pass.UpTo(prefixes), kept.SurelyEvicted(log), pass.AsOf
-	p.senders, p.witnesses = kept.Senders{}, x.witnesses(log)
 	if len(pass.Revisions) > 0 {
 		p.next.ValuesAfter = pass.Revisions[0].After
 	}
@@ -316,7 +312,6 @@ func (p *paging) run(ctx context.Context) error {
 
 		p.pages++
 		p.hasOwnRow = p.hasOwnRow || slices.ContainsFunc(page.Rows, p.isOwn)
-		p.witnesses.NotePage(p.senders, page)
 		p.next.After = page.Last
 		if page.Last == "" {
 			p.prefixes = p.prefixes[1:]

@@ -55,7 +55,7 @@ type question struct {
 var errPartLost = errors.New("a part of the answer was lost")
 
 // ask passes each node's answer to take, until that returns true. It returns answered if there was any.
-func (q question) ask(ctx context.Context, take func(sender string, text []byte) (last bool)) (peerask.Ending, error) {
+func (q question) ask(ctx context.Context, take func(text []byte) (last bool)) (peerask.Ending, error) {
 	asking, endWindow := context.WithCancel(ctx)
 	defer endWindow()
 
@@ -82,7 +82,7 @@ func (q question) ask(ctx context.Context, take func(sender string, text []byte)
 		came = true
 		text := slices.Concat(parts[sender]...)
 		delete(parts, sender)
-		return take(sender, text)
+		return take(text)
 	})
 	switch {
 	case lost != nil:

@@ -45,7 +45,7 @@ func (p Peers) Rivals(ctx context.Context, asOf uint64, q *gate.Query) (answer g
 	natsperm.Expect(p.Conn, natsperm.ExportAsk(p.Bucket), natsperm.ExportReply(p.Bucket))
 	asked := p.question(rivalsGroup(q.Indexes.Identity()), rivalsQuestion{AsOf: asOf, Query: *q})
 	asked.patience = commandPatience
-	_, err := asked.ask(ctx, func(_ string, text []byte) bool {
+	_, err := asked.ask(ctx, func(text []byte) bool {
 		ok = json.Unmarshal(text, &answer) == nil && answer.Error == ""
 		return true
 	})

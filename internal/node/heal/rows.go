@@ -66,7 +66,7 @@ func AskNodes(nc *nats.Conn, log kv.LogInfo, tables []string) kept.Ask {
 			subject := peerask.Subject(log.Bucket, log.Bucket, transport.End(log).Log, group)
 			asked := rowQuestion(nc, log.Bucket, subject, q, tables)
 			asked.patience = patience
-			end, err := asked.ask(ctx, func(_ string, text []byte) bool {
+			end, err := asked.ask(ctx, func(text []byte) bool {
 				malformed = json.Unmarshal(text, &answer)
 				return true
 			})
@@ -137,7 +137,7 @@ func (p Peers) offers(
 	}
 	asked := p.question(offersGroup, q)
 	asked.patience, asked.window = replyTimeout, offerWindow
-	end, err := asked.ask(ctx, func(_ string, text []byte) bool {
+	end, err := asked.ask(ctx, func(text []byte) bool {
 		o := new(kept.Offer)
 		if json.Unmarshal(text, o) != nil || o.Peer == "" {
 			return false
@@ -172,7 +172,7 @@ func (p Peers) page(ctx context.Context, peer string, q *kept.PageQuestion) (pag
 	var malformed error
 	asked := p.question(pagesGroup+peer, q)
 	asked.patience = pageTimeout
-	end, err := asked.ask(ctx, func(_ string, text []byte) bool {
+	end, err := asked.ask(ctx, func(text []byte) bool {
 		page, malformed = kept.ParsePage(text)
 		return true
 	})

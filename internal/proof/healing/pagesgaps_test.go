@@ -137,30 +137,24 @@ func TestImmortalKeysHideNoEvictionOnAMirrorWithoutTTLs(t *testing.T) {
 	})
 }
 
-func TestAStoreOfThePreviousReleasePassesADeleteOn(t *testing.T) {
+// A limit may have overtaken the first load of such a store, so its oldest row proves nothing about later ones. A purge
+// stands in for that here.
+func TestAStoreOfThePreviousReleaseDeniesNoRowOfItsFirstLoad(t *testing.T) {
 	withPlainFleet(t, "", func(f *plainFleet, first *itemDB) {
 		f.beginLate(first)
-		dirs := []string{f.TempDir(), f.TempDir()}
-		for _, dir := range dirs {
-			testkit.Must(f.T, f.open(dir).Close())
-			f.giveEarlierRecords(dir, 6)
-		}
-		f.age()
-		peer := f.open(dirs[0])
-		f.wantMissedDelete(peer, f.open(dirs[1]), dirs[1])
-	})
-}
+		whole, withHole := f.TempDir(), f.TempDir()
+		testkit.Must(f.T, f.open(whole).Close())
+		stream := testkit.Value(f.js.Stream(f.ctx, "KV_edge"))
+		testkit.Must(f.T, stream.Purge(f.ctx, jetstream.WithPurgeSubject("$KV.edge.item.b.1")))
+		testkit.Must(f.T, f.open(withHole).Close())
+		f.giveEarlierRecords(withHole, 6)
 
-func TestANodeWithRowsFromThePreviousReleasePassesADeleteOn(t *testing.T) {
-	withPlainFleet(t, "", func(f *plainFleet, first *itemDB) {
-		f.beginLate(first)
-		old := oldPeer{queue: "edge", incomplete: true, rows: f.readOldRows("item.b.0", "item.b.1", "item.b.2")}
 		f.age()
-		stop := f.runOldPeer(old)
-		peer := f.open(f.TempDir())
-		stop()
-
-		dir := f.TempDir()
-		f.wantMissedDelete(peer, f.open(dir), dir)
+		peer := f.open(withHole)
+		f.put(peer, "c", 1, "")
+		f.age()
+		back := f.open(whole)
+		time.Sleep(time.Minute)
+		f.wantRows(back, 4)
 	})
 }

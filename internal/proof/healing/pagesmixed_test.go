@@ -232,8 +232,8 @@ func (f *plainFleet) readOldRows(keys ...string) (rows []oldRow) {
 	return rows
 }
 
-// runOldPeer makes the peer answer until it is stopped. It sends each answer in two parts, which have no numbers.
-func (f *plainFleet) runOldPeer(p oldPeer) (stop func()) {
+// runOldPeer makes the peer answer until the test ends. It sends each answer in two parts, which have no numbers.
+func (f *plainFleet) runOldPeer(p oldPeer) {
 	nc := f.connect()
 	handle := func(m *nats.Msg) {
 		var q oldQuestion
@@ -258,7 +258,6 @@ func (f *plainFleet) runOldPeer(p oldPeer) (stop func()) {
 		testkit.Value(nc.QueueSubscribe(fmt.Sprintf("_FOLD.edge.export.edge_%d_%s", created, group), p.queue, handle))
 	}
 	testkit.Must(f.T, nc.Flush())
-	return nc.Close
 }
 
 // testOldPeers starts a new node beside a peer that has the evicted rows, and others that answer that they have none.

@@ -24,8 +24,8 @@ type Entry struct {
 	// has sent it.
 	At   protocol.Moment
 	Skip protocol.Skip
-	// Repaired is true for a change that an audit, a repair or a peer's page made, and Rejected for a put that the
-	// table rejected.
+	// Repaired reports whether an audit, a repair or a peer's page made the change. Rejected reports whether the table
+	// rejected the put.
 	Repaired, Rejected bool
 	// Old is the last accepted row before. OldRejected is true if the key's newest value was rejected then.
 	Old         Value

@@ -19,7 +19,7 @@ type Table struct {
 	Pattern, Prefix string
 	// Owns reports whether a key is of this table.
 	Owns func(key string) bool
-	// OutlivesTTLs is true if it keeps a row beyond that row's own TTL.
+	// OutlivesTTLs reports whether the table keeps a row after that row's own TTL has ended.
 	OutlivesTTLs bool
 	// Losses is for a new store.
 	Losses Losses

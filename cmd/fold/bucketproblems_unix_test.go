@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/cli/tables"
 	"github.com/typedfold/fold/internal/testkit"
@@ -19,6 +21,7 @@ import (
 	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/foldhttp"
 	"github.com/typedfold/fold/runtime/natskv"
+	"github.com/typedfold/fold/runtime/store/pebblestore"
 )
 
 func TestFullBucketShowsAsAProblem(t *testing.T) {
@@ -35,12 +38,16 @@ func TestFullBucketShowsAsAProblem(t *testing.T) {
 		t.Fatalf("got %v, want the refusal of a full bucket", err)
 	}
 
-	f, path := w.serve(t, storePebble, t.TempDir(), runtime.Options{})
+	// top shows only a node's first problem, and a real disk may be low.
+	store := testkit.Value(pebblestore.Open("store", pebblestore.Options{FS: vfs.NewMem(), MinFreeBytes: -1}))
+	f := w.serveStore(t, store, runtime.Options{})
 	testkit.Eventually(t, "the node reads the bucket's size", func() bool { return f.Status().BucketUsed > 0 })
+	srv := httptest.NewServer(foldhttp.Handler(f))
+	defer srv.Close()
 
 	const problem = "% full; at its limit"
-	holdsAll(t, w.expect(t, cli.ExitOK, "status", path), problem, "fold bucket check test")
-	holdsAll(t, w.expect(t, cli.ExitOK, "top", path), problem)
+	holdsAll(t, w.expect(t, cli.ExitOK, "status", srv.URL), problem, "fold bucket check test")
+	holdsAll(t, w.expect(t, cli.ExitOK, "top", srv.URL), problem)
 
 	page := httptest.NewRecorder()
 	foldhttp.Handler(f).ServeHTTP(page, httptest.NewRequestWithContext(ctx, http.MethodGet, "/", nil))

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"encoding/json"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
@@ -52,15 +53,25 @@ func TestKeysOfNoTableAreShownWithoutAnAlert(t *testing.T) {
 		out := strings.Join(strings.Fields(w.expect(t, cli.ExitOK, "status", target)), " ")
 		holdsAll(t, out, "no table: 3 updates since the start: route (2), note (1)", "latest key: route.b",
 			"pattern: Route has route.{tenant}.{domain}")
-		if strings.Contains(out, "problem:") {
+		lowDisks := strings.Count(out, "MiB free of") // the disk that the test runs on may be low
+		if strings.Count(out, "problem:") != lowDisks {
 			t.Errorf("want no problem, got %s", out)
 		}
 		holdsAll(t, w.expect(t, cli.ExitOK, "status", target, "--json"), `"route": 2`, `"last_unmatched": "route.b"`)
 	}
 
 	top := w.expect(t, cli.ExitOK, "top", "--bucket", "test")
-	holdsAll(t, top, "0 with problems, 1 fine", "updates of no table: edge1 (3)")
-	holdsAll(t, w.expect(t, cli.ExitOK, "top", "--bucket", "test", "--json"), `"unmatched":3`)
+	holdsAll(t, top, "0 not strictly ready", "updates of no table: edge1 (3)")
+
+	top = w.expect(t, cli.ExitOK, "top", "--bucket", "test", "--json")
+	holdsAll(t, top, `"unmatched":3`)
+	var frame fleetFrame
+	testkit.Must(t, json.Unmarshal([]byte(top), &frame))
+	for _, problem := range frame.Nodes[0].Problems {
+		if problem != "FoldDiskLow" {
+			t.Errorf("the node tells its fleet of the problem %s, want none", problem)
+		}
+	}
 }
 
 func TestMistypedTargets(t *testing.T) {

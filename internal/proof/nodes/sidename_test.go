@@ -43,7 +43,8 @@ func (s *site) sideBucket(k side.Kind) *natskv.Bucket {
 func lastingProblems(db *nodetest.DB) (texts []string) {
 	time.Sleep(2 * time.Minute)
 	for _, p := range db.Handler().Report().Folds[0].Problems {
-		if p.Alert != "FoldUnmatched" { // the side bucket's own records
+		// The side bucket's own records match no table, and the disk that the test runs on may be low.
+		if p.Alert != "FoldUnmatched" && p.Alert != "FoldDiskLow" {
 			texts = append(texts, p.Text)
 		}
 	}

@@ -148,6 +148,40 @@ func TestARevertToAfterAGapLeavesARowThatAPeerHasRemovedLate(t *testing.T) {
 	})
 }
 
+func TestARevertRevivesNoRowThatWasPurgedBeforeTheJournalBegan(t *testing.T) {
+	withPlainFleet(t, "", func(f *plainFleet, first *itemDB) {
+		testkit.Must(f.T, first.Close())
+		staleDir, betterDir, purged := f.TempDir(), f.TempDir(), pairsv1fold.LeftKey{ID: "purged"}
+		stale, better := openIn(f, staleDir, pairsv1fold.Edge), openIn(f, betterDir, pairsv1fold.Edge)
+		testkit.Value(stale.Tables.Left.Put(f.ctx, &pairsv1.Left{Id: purged.ID}))
+		testkit.Must(f.T, errors.Join(better.Sync(f.ctx), stale.Close()))
+		testkit.Must(f.T, better.Tables.Left.Delete(f.ctx, purged, fold.Purge()))
+		f.age()
+		testkit.Must(f.T, better.Close())
+
+		openIn(f, staleDir, pairsv1fold.Edge)
+		time.Sleep(time.Minute)
+		db := openIn(f, f.TempDir(), pairsv1fold.Edge)
+		wantServed := func(want bool) {
+			if _, got, err := db.Tables.Left.Get(f.ctx, purged); got != want || err != nil {
+				f.Fatalf("the purged row is served: %t (%v), want %t", got, err, want)
+			}
+		}
+		wantServed(true)
+		good := testkit.Value(db.Tables.Left.Put(f.ctx, &pairsv1.Left{Id: "other"}))
+		testkit.Value(db.Tables.Left.Put(f.ctx, &pairsv1.Left{Id: "other", Stamp: "spoilt"}))
+		openIn(f, betterDir, pairsv1fold.Edge)
+		time.Sleep(time.Minute)
+		wantServed(false)
+
+		back := fold.RevertOptions{ToRevision: runtime.Seq(good.Seq()), DryRun: true}
+		got, _ := db.Tables.Left.Revert(f.ctx, pairsv1fold.LeftAll(), back) // the error reports the erased row
+		if want := []pairsv1fold.LeftKey{{ID: "other"}}; !slices.Equal(got.Restored, want) {
+			f.Errorf("Revert returns %+v, want it to restore only %v", got, want)
+		}
+	})
+}
+
 // The other service drops the rows of one of its tables, so it gets each question besides the node that has the items.
 func TestANodeOfAnotherServiceDeniesNoEvictedRow(t *testing.T) {
 	otherService := runtime.NewSchema("recipes", func(b *runtime.Binder) struct{} {

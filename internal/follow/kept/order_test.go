@@ -26,7 +26,12 @@ func TestATableThatOutlivesTTLsIsNotLostInOrder(t *testing.T) {
 }
 
 func TestGapsNarrowOnlyUnderTheirPrefixes(t *testing.T) {
-	got := AtFirstLoad(9).EvictedUnder([]string{"a."}, 3)
+	got := AtFirstLoad(9).LimitedUnder([]string{"a."}, 3, false)
 	checkEqual(t, "the gaps under the prefix", got.Over("a.b"), AtFirstLoad(3).Gaps)
 	checkEqual(t, "the other gaps", got.Over("b."), AtFirstLoad(9).Gaps)
+}
+
+func TestWithTTLsOnlyTheBeginningOfTheGapsNarrows(t *testing.T) {
+	got := AtFirstLoad(9).LimitedUnder([]string{"a."}, 3, true)
+	checkEqual(t, "the gaps under the prefix", got.Over("a.b"), Gaps{Before: 3, Revisions: Revisions{{UpTo: 9}}})
 }

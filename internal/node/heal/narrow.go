@@ -20,7 +20,7 @@ func (x *filler) narrow(ctx context.Context, a *follower.Attempt, log kv.LogInfo
 	prefixes := x.lostInOrder(log)
 	if missedTo := a.UpTo(prefixes); !firstIsMortal(log) && missedTo != 0 && missedTo >= log.First {
 		if limited, isKnown := x.limitedUpTo(ctx, log, missedTo); isKnown {
-			bound = bound.EvictedUnder(prefixes, limited)
+			bound = bound.LimitedUnder(prefixes, limited, eviction.Of(log.Retention).ByTTL())
 		}
 	}
 	return a.Narrow(ctx, bound)

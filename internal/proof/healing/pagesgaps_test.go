@@ -1,6 +1,7 @@
 package healing
 
 import (
+	"errors"
 	"fmt"
 	"testing"
 	"time"
@@ -63,49 +64,59 @@ func (f *plainFleet) putImmortal(keys int) {
 	}
 }
 
-// lateSettings change the bucket so that its first revision does not show how far it has evicted. Each returns the
-// option for the nodes, or nil.
-var lateSettings = map[string]func(f *plainFleet) fold.Option{
-	"TTLs": func(f *plainFleet) fold.Option {
-		f.allowTTLs(keptAge)
-		return nil
-	},
-	"many keys that never expire": func(f *plainFleet) fold.Option {
-		f.allowTTLs(keptAge)
-		f.putImmortal(20)
-		return nil
-	},
-	"a mirror":                   func(f *plainFleet) fold.Option { return f.addMirror(0) },
-	"a mirror with a size limit": func(f *plainFleet) fold.Option { return f.addMirror(1 << 20) },
-}
-
-func TestANodeThatBeganLatePassesADeleteOn(t *testing.T) {
-	for name, prepare := range lateSettings {
+func TestANodeThatBeganLateOnAMirrorPassesADeleteOn(t *testing.T) {
+	for name, maxBytes := range map[string]int64{"with a max age": 0, "with a size limit too": 1 << 20} {
 		t.Run(name, func(t *testing.T) {
 			withPlainFleet(t, "", func(f *plainFleet, first *itemDB) {
-				option := prepare(f)
+				site := f.addMirror(maxBytes)
 				f.beginLate(first)
 				time.Sleep(time.Second) // for the mirror
-				peer, dir := f.open(f.TempDir(), option), f.TempDir()
-				f.wantMissedDelete(peer, f.open(dir, option), dir, option)
+				peer, dir := f.open(f.TempDir(), site), f.TempDir()
+				f.wantMissedDelete(peer, f.open(dir, site), dir, site)
 			})
 		})
 	}
 }
 
 func TestANewNodeWaitsForTheRowsOfANodeThatBeganLate(t *testing.T) {
-	withPlainFleet(t, "", func(f *plainFleet, first *itemDB) {
-		f.allowTTLs(keptAge)
-		f.beginLate(first)
-		dir := f.TempDir()
-		keeper := f.open(dir, fold.Join("keeper", nil))
-		f.age()
-		testkit.Must(f.T, keeper.Close())
+	for _, immortal := range []int{0, 20} {
+		t.Run(fmt.Sprint("behind ", immortal, " keys that never expire"), func(t *testing.T) {
+			withPlainFleet(t, "", func(f *plainFleet, first *itemDB) {
+				f.allowTTLs(keptAge)
+				f.putImmortal(immortal)
+				f.beginLate(first)
+				dir := f.TempDir()
+				keeper := f.open(dir, fold.Join("keeper", nil))
+				f.age()
+				testkit.Must(f.T, keeper.Close())
 
-		next := f.begin(f.TempDir())
-		next.wantWaiting("have kept rows")
-		f.open(dir)
-		next.wantReleased(3)
+				next := f.begin(f.TempDir())
+				next.wantWaiting("have kept rows")
+				f.open(dir)
+				next.wantReleased(3)
+			})
+		})
+	}
+}
+
+// With TTLs, a node asks its peers after any restart in which it has missed an overwrite. It may have the last copy of
+// rows that were purged by accident.
+func TestANewNodeOnABucketWithTTLsDeniesNoPurgedRow(t *testing.T) {
+	withPlainFleet(t, "", func(f *plainFleet, first *itemDB) {
+		f.allowTTLs(time.Hour)
+		f.put(first, "b", 3, "")
+		dir := f.TempDir()
+		testkit.Must(f.T, errors.Join(f.open(dir).Close(), first.Close()))
+		stream := testkit.Value(f.js.Stream(f.ctx, "KV_edge"))
+		testkit.Must(f.T, stream.Purge(f.ctx, jetstream.WithPurgeSubject("$KV.edge.item.b.>")))
+
+		late := f.open(f.TempDir())
+		f.put(late, "c", 1, "")
+		f.put(late, "c", 1, "")
+		time.Sleep(10 * time.Second)
+		back := f.open(dir)
+		time.Sleep(time.Minute)
+		f.wantServed(back, "b", true)
 	})
 }
 

@@ -88,7 +88,7 @@ func (f *Follower) firstMortal(ctx context.Context, log kv.LogInfo) uint64 {
 	if log.Reserved == 0 {
 		return log.First
 	}
-	if first, found := eviction.FirstMortal(ctx, f.logHas.Seeker, log, log.First); found {
+	if first, found := eviction.FirstMortal(ctx, f.logHas.Seeker, log); found {
 		return first
 	}
 	return log.Last + 1

@@ -19,8 +19,6 @@ type Table struct {
 	Pattern, Prefix string
 	// Owns reports whether a key is of this table.
 	Owns func(key string) bool
-	// OutlivesTTLs reports whether the table keeps a row after that row's own TTL has ended.
-	OutlivesTTLs bool
 	// Losses is for a new store.
 	Losses Losses
 }

@@ -77,7 +77,7 @@ func (s Revisions) Last() uint64 {
 // Gaps is what a store may have missed of some keys.
 type Gaps struct {
 	// Before is the last revision that may have been evicted before the store, and every store that it has rows from,
-	// began to follow the log. Revisions includes those. It decides whether the store has a marker's rows.
+	// began to follow the log. Revisions includes those.
 	Before    uint64    `json:"before,string,omitempty"`
 	Revisions Revisions `json:"revisions,omitempty"`
 }
@@ -144,16 +144,9 @@ func (m Missed) EvictedUpTo(revision uint64) Missed {
 	return m.each(func(g Gaps) Gaps { return g.within(evicted) })
 }
 
-// LimitedUnder returns a copy of m for a log whose limits have evicted no key with some prefixes after a revision.
-//
-// If the log has TTLs, that lowers only Gaps.Before. Peers may keep later rows that have expired or were purged, and
-// ask after every restart. They would delete those rows if the store said that it had received them.
-func (m Missed) LimitedUnder(prefixes []string, revision uint64, hasTTLs bool) Missed {
-	gaps := AtFirstLoad(revision).Gaps
-	if hasTTLs {
-		gaps.Revisions = m.Revisions
-	}
-	m.Parts = append(slices.Clone(m.Parts), Part{Prefixes: prefixes, Gaps: gaps})
+// EvictedUnder returns a copy of m in which the keys with some prefixes have no gaps after a revision.
+func (m Missed) EvictedUnder(prefixes []string, revision uint64) Missed {
+	m.Parts = append(slices.Clone(m.Parts), Part{Prefixes: prefixes, Gaps: AtFirstLoad(revision).Gaps})
 	return m
 }
 

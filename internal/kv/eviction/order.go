@@ -27,10 +27,11 @@ type Seeker interface {
 	EntryFrom(ctx context.Context, revision uint64) (kv.Entry, error)
 }
 
-// FirstMortal returns the revision of the log's first mortal message from a revision on. It returns false if there is
-// none, or if a few reads don't find it. info is a recent reading of the log.
-func FirstMortal(ctx context.Context, log Seeker, info kv.LogInfo, from uint64) (revision uint64, found bool) {
+// FirstMortal returns the revision of the log's first mortal message. It returns false if there is none, or if a few
+// reads don't find it. info is a recent reading of the log.
+func FirstMortal(ctx context.Context, log Seeker, info kv.LogInfo) (revision uint64, found bool) {
 	const maxReads = 16
+	from := info.First
 	for i := 0; i < maxReads && log != nil; i++ {
 		e, err := log.EntryFrom(ctx, from)
 		if err != nil {

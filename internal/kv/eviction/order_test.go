@@ -38,7 +38,7 @@ func TestFirstMortal(t *testing.T) {
 		"only immortal values":     {messages{never}, 0},
 		"behind too many of them":  {append(slices.Repeat(messages{never}, 16), plain), 0},
 	} {
-		if got, found := FirstMortal(t.Context(), c.log, info, 1); got != c.want || found != (c.want != 0) {
+		if got, found := FirstMortal(t.Context(), c.log, info); got != c.want || found != (c.want != 0) {
 			t.Errorf("%s: got revision %d and %t, want %d", name, got, found, c.want)
 		}
 	}

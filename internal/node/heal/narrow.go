@@ -17,18 +17,22 @@ import (
 // narrow uses a reading of the log from after the attempt has settled.
 func (x *filler) narrow(ctx context.Context, a *follower.Attempt, log kv.LogInfo) error {
 	bound := kept.AtFirstLoad(x.evictedUpTo(log))
-	prefixes := x.lostInOrder(log)
-	if missedTo := a.UpTo(prefixes); !firstIsMortal(log) && missedTo != 0 && missedTo >= log.First {
+	prefixes := x.keptPrefixes()
+	if missedTo := a.UpTo(prefixes); isOrderlyMirror(log) && missedTo >= max(log.First, 1) {
 		if limited, isKnown := x.limitedUpTo(ctx, log, missedTo); isKnown {
-			bound = bound.LimitedUnder(prefixes, limited, eviction.Of(log.Retention).ByTTL())
+			bound = bound.EvictedUnder(prefixes, limited)
 		}
 	}
 	return a.Narrow(ctx, bound)
 }
 
-// firstIsMortal reports whether a log can't have a message that never expires. A mirror spares those of its origin,
-// even if it does not allow TTLs itself.
-func firstIsMortal(log kv.LogInfo) bool { return !log.Mirror && !eviction.Of(log.Retention).ByTTL() }
+// isOrderlyMirror reports whether a log is a mirror that evicts only its oldest messages.
+//
+// With TTLs, peers may keep rows that have expired or were purged at any revision, and they ask after an ordinary
+// restart. They would delete those rows if the store said that it had received them.
+func isOrderlyMirror(log kv.LogInfo) bool {
+	return log.Mirror && eviction.LimitsKeepOrder(log) && !eviction.Of(log.Retention).ByTTL()
+}
 
 // evictedUpTo returns a revision after which the log has evicted nothing.
 func (x *filler) evictedUpTo(log kv.LogInfo) uint64 {
@@ -38,18 +42,19 @@ func (x *filler) evictedUpTo(log kv.LogInfo) uint64 {
 	return eviction.UpTo(log)
 }
 
-// lostInOrder is kept.LostInOrder for the node's tables and scope.
-func (x *filler) lostInOrder(log kv.LogInfo) []string {
-	if !eviction.LimitsKeepOrder(log) {
-		return nil
+// keptPrefixes returns the prefixes of the node's kept rows.
+func (x *filler) keptPrefixes() []string {
+	var prefixes []string
+	for _, t := range x.f.KeptTables() {
+		prefixes = append(prefixes, t.Prefix)
 	}
-	return kept.Overlap(kept.LostInOrder(x.f.KeptTables(), eviction.Of(log.Retention).ByTTL()), x.scope)
+	return kept.Overlap(prefixes, x.scope)
 }
 
-// limitedUpTo returns a revision after which no max age or size limit has evicted a message of the log. It does not ask
-// a mirror's origin unless the result can be lower than missedTo.
+// limitedUpTo returns a revision after which no max age or size limit has evicted a message of a mirror. It does not
+// ask the origin unless the result can be lower than missedTo.
 func (x *filler) limitedUpTo(ctx context.Context, log kv.LogInfo, missedTo uint64) (revision uint64, isKnown bool) {
-	revision, isKnown = x.headOf(ctx, x.Log, log)
+	revision, isKnown = headOf(ctx, x.Log, log)
 	if !isKnown || !eviction.MaySkip(log) {
 		return revision, isKnown
 	}
@@ -69,22 +74,16 @@ func (x *filler) limitedUpTo(ctx context.Context, log kv.LogInfo, missedTo uint6
 	if err != nil || theirs.Mirror || !eviction.LimitsKeepOrder(theirs) {
 		return 0, false
 	}
-	skipped, isKnown := x.headOf(ctx, origin, theirs)
+	skipped, isKnown := headOf(ctx, origin, theirs)
 	return max(revision, skipped), isKnown
 }
 
-// headOf returns the revision before a mortal message near the start of a bucket. log is the bucket's state.
-func (x *filler) headOf(ctx context.Context, bucket kv.Watcher, log kv.LogInfo) (revision uint64, isKnown bool) {
-	if firstIsMortal(log) {
+// headOf returns the revision before the first mortal message of a bucket. log is the bucket's state.
+func headOf(ctx context.Context, bucket kv.Watcher, log kv.LogInfo) (revision uint64, isKnown bool) {
+	// A mirror spares the immortal messages of its origin, even if it does not allow TTLs itself.
+	if allAreMortal := !log.Mirror && !eviction.Of(log.Retention).ByTTL(); allAreMortal {
 		return max(log.First, 1) - 1, true
 	}
-
-	seeker := capability.OfBucket(bucket).Seeker
-	first, found := eviction.FirstMortal(ctx, seeker, log, log.First)
-	if !found && log.Messages > log.Reserved { // the store may know a way past many rows that never expire
-		if from, _ := kept.OldestMortal(ctx, x.f.Store(), log.First); from != 0 { // the fold reports a store that fails
-			first, found = eviction.FirstMortal(ctx, seeker, log, from)
-		}
-	}
+	first, found := eviction.FirstMortal(ctx, capability.OfBucket(bucket).Seeker, log)
 	return max(first, 1) - 1, found
 }

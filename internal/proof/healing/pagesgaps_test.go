@@ -79,24 +79,39 @@ func TestANodeThatBeganLateOnAMirrorPassesADeleteOn(t *testing.T) {
 }
 
 func TestANewNodeWaitsForTheRowsOfANodeThatBeganLate(t *testing.T) {
-	for _, immortal := range []int{0, 20} {
-		t.Run(fmt.Sprint("behind ", immortal, " keys that never expire"), func(t *testing.T) {
-			withPlainFleet(t, "", func(f *plainFleet, first *itemDB) {
-				f.allowTTLs(keptAge)
-				f.putImmortal(immortal)
-				f.beginLate(first)
-				dir := f.TempDir()
-				keeper := f.open(dir, fold.Join("keeper", nil))
-				f.age()
-				testkit.Must(f.T, keeper.Close())
+	withPlainFleet(t, "", func(f *plainFleet, first *itemDB) {
+		f.allowTTLs(keptAge)
+		f.beginLate(first)
+		dir := f.TempDir()
+		keeper := f.open(dir, fold.Join("keeper", nil))
+		f.put(keeper, "c", 1, "")
+		f.age()
+		testkit.Must(f.T, keeper.Close())
 
-				next := f.begin(f.TempDir())
-				next.wantWaiting("have kept rows")
-				f.open(dir)
-				next.wantReleased(3)
-			})
-		})
-	}
+		next := f.begin(f.TempDir())
+		next.wantWaiting("have kept rows")
+		f.open(dir)
+		next.wantReleased(4)
+	})
+}
+
+func TestANodeThatBeganLateEndsItsMarkerOnceItsRowsAreWrittenAgain(t *testing.T) {
+	config := fold.BucketConfig{MaxAge: 20 * time.Minute, MarkerTTL: time.Minute}
+	withBucket(t, config, func(f *plainFleet, first *itemDB) {
+		f.put(first, "a", 3, "")
+		time.Sleep(11 * time.Minute)
+		f.put(first, "a", 3, "")
+		testkit.Must(f.T, first.Close())
+
+		pod := f.open(f.TempDir(), fold.Join("pod", nil))
+		time.Sleep(25 * time.Minute)
+		f.wantMarkers("item.*.*")
+		for range 3 {
+			f.put(pod, "a", 3, "")
+			time.Sleep(3 * time.Minute)
+		}
+		f.wantMarkers()
+	})
 }
 
 // With TTLs, a node asks its peers after any restart in which it has missed an overwrite. It may have the last copy of

@@ -7,6 +7,7 @@ import (
 	"github.com/typedfold/fold/internal/kv/eviction"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -82,14 +83,25 @@ func (f *Follower) hasEnded(ctx context.Context, log kv.LogInfo) func(key string
 	}
 }
 
-// firstMortal returns the revision of the log's first mortal message, or a later one if it can't tell. For a log
-// without reserved keys, it returns the first revision.
+// firstMortal returns the log's first revision that is not of a reserved key, or a later one if it can't tell.
 func (f *Follower) firstMortal(ctx context.Context, log kv.LogInfo) uint64 {
+	const maxReads = 16
 	if log.Reserved == 0 {
 		return log.First
 	}
-	if first, found := eviction.FirstMortal(ctx, f.logHas.Seeker, log); found {
-		return first
+	from := log.First
+	for i := 0; i < maxReads && f.logHas.Seeker != nil; i++ {
+		e, err := f.logHas.Seeker.EntryFrom(ctx, from)
+		if err != nil {
+			break
+		}
+		if !kv.Reserved(e.Key) && e.TTL >= 0 {
+			return e.Version.Seq()
+		}
+		from = e.Version.Seq() + 1
+		if e.Key == kv.FenceKey(0) { // one batch has written all keys of the record
+			from += protocol.FenceKeys - 1
+		}
 	}
 	return log.Last + 1
 }

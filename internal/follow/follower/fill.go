@@ -257,17 +257,11 @@ func (a *Attempt) Refresh(ctx context.Context) error {
 	return a.change(ctx, false, func() machine.Input { return nil })
 }
 
-// Narrow records that the store has missed nothing outside a bound, by a reading of the log from after BeginAttempt.
-func (a *Attempt) Narrow(ctx context.Context, bound kept.Missed) error {
-	f, scope := a.f, kept.PrefixesOf(a.f.cfg.Scope)
+// Narrow records that the log has evicted nothing after a revision, by a reading from after BeginAttempt.
+func (a *Attempt) Narrow(ctx context.Context, evictedUpTo uint64) error {
 	return a.change(ctx, false, func() machine.Input {
-		r := &f.fill.record
-		was := r.Missed
-		if r.AsOf <= a.AsOf { // a later loss may be later than the reading too
-			r.Missed = r.Filled(scope, scope, bound, r.AsOf)
-		}
-		if !r.Equal(was) && !f.fill.awaits { // the node's offers come from the store
-			f.commitRecords()
+		if r := &a.f.fill.record; r.AsOf <= a.AsOf { // a later loss may be later than the reading too
+			r.Missed = r.EvictedUpTo(evictedUpTo)
 		}
 		return nil
 	})

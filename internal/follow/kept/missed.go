@@ -144,12 +144,6 @@ func (m Missed) EvictedUpTo(revision uint64) Missed {
 	return m.each(func(g Gaps) Gaps { return g.within(evicted) })
 }
 
-// EvictedUnder returns a copy of m in which the keys with some prefixes have no gaps after a revision.
-func (m Missed) EvictedUnder(prefixes []string, revision uint64) Missed {
-	m.Parts = append(slices.Clone(m.Parts), Part{Prefixes: prefixes, Gaps: AtFirstLoad(revision).Gaps})
-	return m
-}
-
 func (m Missed) each(change func(Gaps) Gaps) Missed {
 	m.Gaps = change(m.Gaps)
 	m.Parts = slices.Clone(m.Parts)

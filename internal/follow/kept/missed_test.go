@@ -253,9 +253,3 @@ func TestReadRecord(t *testing.T) {
 		t.Errorf("a damaged record returns %v, want %v", err, store.ErrCorrupt)
 	}
 }
-
-func TestGapsNarrowOnlyUnderTheirPrefixes(t *testing.T) {
-	got := AtFirstLoad(9).EvictedUnder([]string{"a."}, 3)
-	checkEqual(t, "the gaps under the prefix", got.Over("a.b"), AtFirstLoad(3).Gaps)
-	checkEqual(t, "the other gaps", got.Over("b."), AtFirstLoad(9).Gaps)
-}

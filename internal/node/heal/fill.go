@@ -167,7 +167,7 @@ func (x *filler) takeRows(ctx context.Context, a *follower.Attempt) error {
 		if log, err = x.f.ReadLog(ctx); err != nil {
 			return err
 		}
-		if err := x.narrow(ctx, a, log); err != nil {
+		if err := a.Narrow(ctx, x.evictedUpTo(log)); err != nil {
 			return err
 		}
 	}
@@ -176,7 +176,7 @@ func (x *filler) takeRows(ctx context.Context, a *follower.Attempt) error {
 		return err
 	}
 	if x.isFirstNode(a, log) {
-		return a.Narrow(ctx, kept.Missed{})
+		return a.Narrow(ctx, 0)
 	}
 	return nil
 }
@@ -185,6 +185,14 @@ func (x *filler) takeRows(ctx context.Context, a *follower.Attempt) error {
 // a new bucket would make its first nodes report missing rows.
 func (x *filler) isFirstNode(a *follower.Attempt, log kv.LogInfo) bool {
 	return a.AwaitsRows && x.search.isAlone && !x.survey.showsEviction && eviction.TooYoungToEvict(log)
+}
+
+// evictedUpTo returns a revision after which the log has evicted nothing.
+func (x *filler) evictedUpTo(log kv.LogInfo) uint64 {
+	if x.f.Policy(log.Retention).ListsAllRows() && !x.survey.showsEviction {
+		return 0
+	}
+	return eviction.UpTo(log)
 }
 
 // isConfirmed reports whether fold confirm asks to end the node's present doubt.

@@ -13,8 +13,8 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 )
 
-// This file tests fleets whose first node began after an eviction, so that all nodes report that rows may be missing.
-// They must still know which rows they have loaded. The sleeps are on virtual time.
+// This file tests nodes that began late on a mirror or a bucket with TTLs, whose first revision does not show how far
+// it has evicted. Such a node must not deny a row that it may never have had. The sleeps are on virtual time.
 
 // beginLate evicts the rows of the first node after it has stopped, and writes the rows b.0 to b.2.
 func (f *plainFleet) beginLate(first *itemDB) {
@@ -25,34 +25,14 @@ func (f *plainFleet) beginLate(first *itemDB) {
 	testkit.Must(f.T, writer.Close())
 }
 
-// wantMissedDelete stops a node, and checks that it learns of a delete from its peer after the marker is evicted.
-func (f *plainFleet) wantMissedDelete(peer, node *itemDB, dir string, opts ...fold.Option) {
-	f.Helper()
-	f.wantDoubt(peer, true)
-	f.wantServed(node, "b", true)
-	testkit.Must(f.T, node.Close())
-	testkit.Must(f.T, peer.Tables.Item.Delete(f.ctx, itemKey("b", 0)))
-	f.age()
-
-	back := f.open(dir, opts...)
-	time.Sleep(time.Minute) // a mirror has no Sync
-	f.wantServed(back, "b", false)
-	f.wantRows(back, 2)
-	if got := back.Status().Unconfirmed; got != 0 {
-		f.Errorf("the node has %d unconfirmed rows, want none", got)
-	}
-}
-
 // addMirror returns the option for the nodes of a new mirror.
-func (f *plainFleet) addMirror(maxBytes int64) fold.Option {
+func (f *plainFleet) addMirror() fold.Option {
+	time.Sleep(time.Second) // logs differ by their creation times
 	config := testkit.Value(f.js.Stream(f.ctx, "KV_edge")).CachedInfo().Config
-	if maxBytes > 0 {
-		config.MaxBytes, config.Discard = maxBytes, jetstream.DiscardOld
-		testkit.Value(f.js.UpdateStream(f.ctx, config))
-	}
 	config.Name, config.Subjects, config.Mirror = "KV_site", nil, &jetstream.StreamSource{Name: "KV_edge"}
 	config.AllowAtomicPublish = false
 	testkit.Value(f.js.CreateStream(f.ctx, config))
+	time.Sleep(time.Second) // for its first messages
 	return func(c *fold.Config) { c.BucketName = "site" }
 }
 
@@ -64,18 +44,22 @@ func (f *plainFleet) putImmortal(keys int) {
 	}
 }
 
-func TestANodeThatBeganLateOnAMirrorPassesADeleteOn(t *testing.T) {
-	for name, maxBytes := range map[string]int64{"with a max age": 0, "with a size limit too": 1 << 20} {
-		t.Run(name, func(t *testing.T) {
-			withPlainFleet(t, "", func(f *plainFleet, first *itemDB) {
-				site := f.addMirror(maxBytes)
-				f.beginLate(first)
-				time.Sleep(time.Second) // for the mirror
-				peer, dir := f.open(f.TempDir(), site), f.TempDir()
-				f.wantMissedDelete(peer, f.open(dir, site), dir, site)
-			})
-		})
-	}
+func TestARowThatALatePeerLacksStaysUnconfirmed(t *testing.T) {
+	withPlainFleet(t, "", func(f *plainFleet, first *itemDB) {
+		f.allowTTLs(keptAge)
+		f.beginLate(first)
+		peer, dir := f.open(f.TempDir()), f.TempDir()
+		testkit.Must(f.T, f.open(dir).Close())
+		testkit.Must(f.T, peer.Tables.Item.Delete(f.ctx, itemKey("b", 0)))
+		f.age()
+
+		back := f.open(dir)
+		time.Sleep(time.Minute)
+		f.wantRows(back, 3)
+		if got := back.Status().Unconfirmed; got != 1 {
+			f.Errorf("the node has %d unconfirmed rows, want only the deleted one", got)
+		}
+	})
 }
 
 func TestANewNodeWaitsForTheRowsOfANodeThatBeganLate(t *testing.T) {
@@ -150,13 +134,15 @@ func TestImmortalKeysHideNoEvictionFromANewNode(t *testing.T) {
 
 func TestImmortalKeysHideNoEvictionOnAMirrorWithoutTTLs(t *testing.T) {
 	withPlainFleet(t, "", func(f *plainFleet, first *itemDB) {
-		site := f.addMirror(0)
-		time.Sleep(time.Second)
+		site := f.addMirror()
 		f.open(f.TempDir(), site)
 		f.allowTTLs(keptAge)
 		f.putImmortal(1)
 		f.put(first, "b", 3, "")
 		f.age()
+		mirror := testkit.Value(f.js.Stream(f.ctx, "KV_site")).CachedInfo().Config
+		mirror.MaxAge = time.Hour // so that not even its age gives the immortal key away
+		testkit.Value(f.js.UpdateStream(f.ctx, mirror))
 		f.put(first, "c", 1, "")
 		time.Sleep(time.Second)
 		f.wantRows(f.open(f.TempDir(), site), 7)

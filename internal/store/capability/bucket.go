@@ -6,7 +6,6 @@ import (
 
 	"github.com/typedfold/fold/internal/kv/bucket"
 	"github.com/typedfold/fold/internal/kv/bulk"
-	"github.com/typedfold/fold/internal/kv/eviction"
 	"github.com/typedfold/fold/internal/kv/trim"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -17,7 +16,7 @@ type Bucket struct {
 	Syncer      kv.Syncer
 	Batcher     kv.Batcher
 	Fencer      kv.Fencer
-	Seeker      eviction.Seeker
+	Seeker      Seeker
 	Lazy        Lazy
 	Recreatable Recreatable
 	// Bulk is set for a bucket in NATS.
@@ -30,7 +29,7 @@ func OfBucket(log kv.Watcher) (has Bucket) {
 	has.Syncer, _ = log.(kv.Syncer)
 	has.Batcher, _ = log.(kv.Batcher)
 	has.Fencer, _ = log.(kv.Fencer)
-	has.Seeker, _ = log.(eviction.Seeker)
+	has.Seeker, _ = log.(Seeker)
 	has.Lazy, _ = log.(Lazy)
 	has.Recreatable, _ = log.(Recreatable)
 	if b, ok := log.(bulk.Bucket); ok {
@@ -75,6 +74,12 @@ func Reach(ctx context.Context, log Described, heard func()) error {
 	return err
 }
 
+// Seeker is a log that can be read by revision.
+type Seeker interface {
+	// EntryFrom returns the first message at or after a revision.
+	EntryFrom(ctx context.Context, revision uint64) (kv.Entry, error)
+}
+
 // Some capabilities are those of a bucket's parts, which a wrapper of the bucket passes on unchanged:
 //
 //	a watch               kv.Lookahead, and drainer in package settle
@@ -92,7 +97,7 @@ var bucketLosses = []loss{
 	{reflect.TypeFor[kv.LeaderConfirmer](), "a write may trust a replaced stream leader about the fence"},
 	{reflect.TypeFor[bucket.EntryConfirmer](), "a Mutate or a plan may decide not to write because of a stale row"},
 	{reflect.TypeFor[Reacher](), "a start without a connection takes half a second longer"},
-	{reflect.TypeFor[eviction.Seeker](), "a new fence causes an audit"},
+	{reflect.TypeFor[Seeker](), "a new fence causes an audit"},
 	{reflect.TypeFor[bulk.Bucket](), "plans are slower, and don't check for room"},
 }
 

@@ -391,7 +391,7 @@ $(ETCD):
 .PHONY: testtools
 testtools: ## Compile the programs that the second tier runs, so that no test waits for it
 	$(GO) run ./internal/testkit/natstest/cmd/servers
-	NATS_VERSIONS=2.12.0,2.12.1 $(GO) run ./internal/testkit/natstest/cmd/servers
+	NATS_VERSIONS=2.12.0,2.12.1,2.15.3 $(GO) run ./internal/testkit/natstest/cmd/servers
 	$(GO) build -o .tmp/nats -modfile=tools/go.mod github.com/nats-io/natscli/nats
 	$(TOOL) buf --version
 	$(GO) build -modfile=tools/go.mod -ldflags='-s -w' -buildvcs=false -o .tmp/versitygw github.com/versity/versitygw/cmd/versitygw

@@ -97,6 +97,7 @@ func TestServersThatSplitABatchAfterADowngrade(t *testing.T) {
 		testkit.Must(t, leader.Restart(natstest.V2153))
 		testkit.Must(t, servers.Wait())
 		testkit.Value(servers.Leader("KV_b"))
+		ctx = testkit.Context(t) // the restart may have had to compile the server
 		if _, err := b.WriteBatch(ctx, sized(400, 400, 400)); !errors.Is(err, kv.ErrOutcomeUnknown) {
 			t.Fatalf("after the downgrade: %v", err)
 		}

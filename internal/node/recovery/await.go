@@ -104,7 +104,9 @@ func (r *run) await(ctx context.Context, v view) error {
 func (r *run) left(s shares.Survey, a *arrivals) []shares.Node {
 	left := s.Where(func(n shares.Node) bool {
 		a.running[n.Name] = a.running[n.Name] || n.State != shares.Missing
-		a.arrived[n.Instance] = n.State == shares.Follows || (a.arrived[n.Instance] && n.State != shares.Waits)
+		isSwitching := r.result.Permitted && n.CatchingUp
+		isThere := n.State == shares.Follows && !isSwitching
+		a.arrived[n.Instance] = isThere || (a.arrived[n.Instance] && n.State != shares.Waits)
 
 		isInvolved := r.waited[n.Name] || n.Name == r.Status.Fleet.Name
 		return a.running[n.Name] && !a.arrived[n.Instance] && (n.State != shares.Stopped || isInvolved)

@@ -24,7 +24,7 @@ func (o *operator) wantModel(before map[string]change, isForced bool) {
 	read := func(nodes []*member) {
 		for _, m := range nodes {
 			if s := m.db.Status(); s.Resumable || s.Ready() != nil {
-				o.Errorf("%s is %v with the error %q, want that it follows the bucket", m.name, s.State, s.Error)
+				o.Errorf("%s is %v at revision %d (%v), want that it is ready", m.name, s.State, s.Applied, s.Ready())
 			}
 			served[m] = o.served(m)
 		}

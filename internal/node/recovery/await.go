@@ -18,6 +18,8 @@ const (
 	heldTime = 20 * time.Second
 	// patience is how long the run waits while no node makes progress.
 	patience = 2 * time.Minute
+	// readyTime is how long the run then waits for nodes that follow the bucket, but are not ready yet.
+	readyTime = 30 * time.Second
 )
 
 // BehindError means that some running nodes have not caught up with the bucket in time.
@@ -46,7 +48,7 @@ type arrivals struct {
 	running, arrived map[string]bool
 	// asked has the instances that have said that the bucket has their share.
 	asked map[string]bool
-	// position sums up where the nodes that are left stood at the time moved.
+	// position sums up where the nodes that are left stood at the time moved. It is empty once none is left.
 	position string
 	moved    time.Time
 }
@@ -76,8 +78,11 @@ func (r *run) await(ctx context.Context, v view) error {
 		if err := r.findLate(ctx, shares.Divide(s, v.Progress), &a); err != nil {
 			return err
 		}
-		left := r.left(s, &a)
+		left, unready := r.left(s, &a), r.unready(s)
+		awaitsReady := len(unready) > 0 && time.Since(a.moved) < readyTime
 		switch {
+		case len(left) == 0 && awaitsReady:
+			left = unready
 		case len(left) == 0:
 			return r.conclude(ctx, s)
 		case r.DryRun:
@@ -104,9 +109,7 @@ func (r *run) await(ctx context.Context, v view) error {
 func (r *run) left(s shares.Survey, a *arrivals) []shares.Node {
 	left := s.Where(func(n shares.Node) bool {
 		a.running[n.Name] = a.running[n.Name] || n.State != shares.Missing
-		isSwitching := r.result.Permitted && n.CatchingUp
-		isThere := n.State == shares.Follows && !isSwitching
-		a.arrived[n.Instance] = isThere || (a.arrived[n.Instance] && n.State != shares.Waits)
+		a.arrived[n.Instance] = n.State == shares.Follows || (a.arrived[n.Instance] && n.State != shares.Waits)
 
 		isInvolved := r.waited[n.Name] || n.Name == r.Status.Fleet.Name
 		return a.running[n.Name] && !a.arrived[n.Instance] && (n.State != shares.Stopped || isInvolved)
@@ -116,11 +119,20 @@ func (r *run) left(s shares.Survey, a *arrivals) []shares.Node {
 	for _, n := range left {
 		position += fmt.Sprint(n.Instance, " ", n.Applied, " ")
 	}
-	if position != a.position {
+	if position != a.position || a.moved.IsZero() {
 		a.position = position
 		a.moved = time.Now()
 	}
 	return left
+}
+
+// unready returns the nodes that follow the bucket after a permit, but are still catching up. They are usually asking
+// their peers for evicted rows. That may take long and shows no progress, so it must not fail the run.
+func (r *run) unready(s shares.Survey) []shares.Node {
+	if !r.result.Permitted || r.DryRun {
+		return nil
+	}
+	return s.Where(func(n shares.Node) bool { return n.State == shares.Follows && n.CatchingUp })
 }
 
 // findLate ends the run if a node waits with changes that no permit accounts for.
@@ -191,6 +203,10 @@ func (r *run) conclude(ctx context.Context, s shares.Survey) error {
 	if stopped := s.In(shares.Stopped); len(stopped) > 0 {
 		r.note("`fold status DIR` on each says why", "these nodes have stopped for another reason: %s",
 			nameList(shares.Names(stopped)))
+	}
+	if unready := r.unready(s); len(unready) > 0 {
+		r.note("`fold status DIR` on each says what it is doing",
+			"these nodes follow the bucket, but are not ready yet: %s", nameList(shares.Names(unready)))
 	}
 	if err := r.noteNodes(ctx); err != nil {
 		return err

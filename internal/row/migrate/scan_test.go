@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"log/slog"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -23,7 +24,7 @@ const storedRows = 1000
 type countingStore struct {
 	store.Store
 	capability.Holder
-	steps int
+	steps atomic.Int64
 }
 
 func (s *countingStore) Iter(o store.IterOptions) (store.Iterator, error) {
@@ -33,11 +34,11 @@ func (s *countingStore) Iter(o store.IterOptions) (store.Iterator, error) {
 
 type countingIterator struct {
 	store.Iterator
-	steps *int
+	steps *atomic.Int64
 }
 
 func (it countingIterator) Next() bool {
-	*it.steps++
+	it.steps.Add(1)
 	return it.Iterator.Next()
 }
 
@@ -57,7 +58,7 @@ func storeWithRejections(t *testing.T, rejected int) *countingStore {
 	testkit.Must(t, s.Apply(t.Context(), &b, kv.CursorAt(1)))
 
 	scanRoutes(t, s, nil)
-	s.steps = 0
+	s.steps.Store(0)
 	return s
 }
 
@@ -111,8 +112,8 @@ func TestSlowScanReadsEachRowOnce(t *testing.T) {
 		if want := "percent=50 left=5s"; !strings.Contains(log, want) {
 			t.Errorf("the log is %q, want it to contain %q", log, want)
 		}
-		if s.steps > storedRows*1.1 {
-			t.Errorf("the start read %d keys, want about %d", s.steps, storedRows)
+		if steps := s.steps.Load(); steps > storedRows*1.1 {
+			t.Errorf("the start read %d keys, want about %d", steps, storedRows)
 		}
 	})
 }

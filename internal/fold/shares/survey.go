@@ -52,7 +52,7 @@ type Node struct {
 	Log     int64
 	Applied uint64
 	AtSite  bool
-	// CatchingUp is true if the node is not ready yet. One that follows may still be asking its peers for evicted rows.
+	// CatchingUp is that of fold.Status. Even a node that follows may still be asking its peers for evicted rows.
 	CatchingUp bool
 	Account
 }

@@ -18,7 +18,7 @@ const (
 	heldTime = 20 * time.Second
 	// patience is how long the run waits while no node makes progress.
 	patience = 2 * time.Minute
-	// readyTime is how long the run then waits for nodes that follow the bucket, but are not ready yet.
+	// readyTime is how long a run that has succeeded waits for the nodes to become ready.
 	readyTime = 30 * time.Second
 )
 
@@ -48,7 +48,7 @@ type arrivals struct {
 	running, arrived map[string]bool
 	// asked has the instances that have said that the bucket has their share.
 	asked map[string]bool
-	// position sums up where the nodes that are left stood at the time moved. It is empty once none is left.
+	// position sums up where the nodes that are left stood at the time moved.
 	position string
 	moved    time.Time
 }
@@ -78,11 +78,8 @@ func (r *run) await(ctx context.Context, v view) error {
 		if err := r.findLate(ctx, shares.Divide(s, v.Progress), &a); err != nil {
 			return err
 		}
-		left, unready := r.left(s, &a), r.unready(s)
-		awaitsReady := len(unready) > 0 && time.Since(a.moved) < readyTime
+		left := r.left(s, &a)
 		switch {
-		case len(left) == 0 && awaitsReady:
-			left = unready
 		case len(left) == 0:
 			return r.conclude(ctx, s)
 		case r.DryRun:
@@ -119,20 +116,11 @@ func (r *run) left(s shares.Survey, a *arrivals) []shares.Node {
 	for _, n := range left {
 		position += fmt.Sprint(n.Instance, " ", n.Applied, " ")
 	}
-	if position != a.position || a.moved.IsZero() {
+	if position != a.position {
 		a.position = position
 		a.moved = time.Now()
 	}
 	return left
-}
-
-// unready returns the nodes that follow the bucket after a permit, but are still catching up. They are usually asking
-// their peers for evicted rows. That may take long and shows no progress, so it must not fail the run.
-func (r *run) unready(s shares.Survey) []shares.Node {
-	if !r.result.Permitted || r.DryRun {
-		return nil
-	}
-	return s.Where(func(n shares.Node) bool { return n.State == shares.Follows && n.CatchingUp })
 }
 
 // findLate ends the run if a node waits with changes that no permit accounts for.
@@ -204,10 +192,6 @@ func (r *run) conclude(ctx context.Context, s shares.Survey) error {
 		r.note("`fold status DIR` on each says why", "these nodes have stopped for another reason: %s",
 			nameList(shares.Names(stopped)))
 	}
-	if unready := r.unready(s); len(unready) > 0 {
-		r.note("`fold status DIR` on each says what it is doing",
-			"these nodes follow the bucket, but are not ready yet: %s", nameList(shares.Names(unready)))
-	}
 	if err := r.noteNodes(ctx); err != nil {
 		return err
 	}
@@ -223,7 +207,36 @@ func (r *run) conclude(ctx context.Context, s shares.Survey) error {
 	}
 	r.noteBucket(ctx)
 	r.result.Outcome = Recovered
+	r.awaitReady(ctx, s)
 	return nil
+}
+
+// awaitReady waits a while for the nodes that are still catching up after a permit. They are usually asking their peers
+// for evicted rows, which may take long. The recovery has succeeded by now, so an error only ends the wait.
+func (r *run) awaitReady(ctx context.Context, s shares.Survey) {
+	if !r.result.Permitted || r.DryRun {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, readyTime)
+	defer cancel()
+
+	for {
+		unready := shares.Names(s.Where(func(n shares.Node) bool { return n.CatchingUp }))
+		if len(unready) == 0 {
+			return
+		}
+
+		r.Operator.Step("waiting for " + nameList(unready))
+		err := backoff.Sleep(ctx, surveyPause)
+		if err == nil {
+			s, err = r.nodes.Survey(ctx)
+		}
+		if err != nil || ctx.Err() != nil {
+			r.note("`fold status DIR` on each says what it is doing", "these nodes are not ready yet: %s",
+				nameList(unready))
+			return
+		}
+	}
 }
 
 // noteNodes notes the nodes that report a loss, or a risk of one.

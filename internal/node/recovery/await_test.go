@@ -1,42 +1,60 @@
 package recovery
 
 import (
+	"context"
+	"errors"
+	"math"
 	"testing"
+	"testing/synctest"
 
+	"github.com/typedfold/fold/internal/fold/ahead"
 	"github.com/typedfold/fold/internal/fold/shares"
-	runtime "github.com/typedfold/fold/runtime"
 )
 
-func TestOnlyAPermitMakesARunWaitUntilTheNodesAreReady(t *testing.T) {
-	for name, c := range map[string]struct {
-		isPermitted, isDryRun, isCatchingUp bool
-		want                                int
-	}{
-		"after a permit":      {isPermitted: true, isCatchingUp: true, want: 1},
-		"once it is ready":    {isPermitted: true},
-		"in a dry run":        {isPermitted: true, isDryRun: true, isCatchingUp: true},
-		"on a healthy bucket": {isCatchingUp: true},
-	} {
-		r := &run{result: Result{Permitted: c.isPermitted}}
-		r.DryRun = c.isDryRun
-		s := shares.Survey{Nodes: []shares.Node{{Name: "n", State: shares.Follows, CatchingUp: c.isCatchingUp}}}
-		if got := len(r.unready(s)); got != c.want {
-			t.Errorf("%s: the run waits for %d nodes, want %d", name, got, c.want)
-		}
-	}
+// slowFleet has one node, which is catching up until a certain survey.
+type slowFleet struct {
+	ahead.Asker
+	readyAt, surveys int
+	err              error
 }
 
-func TestANodeThatHasReachedTheHeadCantFailTheRun(t *testing.T) {
-	r := &run{result: Result{Permitted: true}}
-	r.Status = &runtime.Status{Fleet: &runtime.FleetStatus{Name: "own"}}
-	a := &arrivals{running: map[string]bool{}, arrived: map[string]bool{}}
-	for _, state := range []shares.State{shares.Follows, shares.Missing} {
-		s := shares.Survey{Nodes: []shares.Node{{Name: "n", Instance: "1", State: state, CatchingUp: true}}}
-		if left := r.left(s, a); len(left) > 0 {
-			t.Errorf("in state %d, the run depends on %v, want no node", state, shares.Names(left))
-		}
-		if a.moved.IsZero() {
-			t.Errorf("in state %d, the time to become ready has not begun", state)
-		}
+func (f *slowFleet) state() shares.Survey {
+	return shares.Survey{Nodes: []shares.Node{{Name: "n", State: shares.Follows, CatchingUp: f.surveys < f.readyAt}}}
+}
+
+func (f *slowFleet) Survey(context.Context) (shares.Survey, error) {
+	f.surveys++
+	return f.state(), f.err
+}
+
+func TestARunWaitsAWhileUntilTheNodesAreReady(t *testing.T) {
+	const never = math.MaxInt
+	for name, c := range map[string]struct {
+		isPermitted, isDryRun bool
+		fleet                 slowFleet
+		wantsWait, wantsNote  bool
+	}{
+		"ready at once":       {isPermitted: true},
+		"ready soon":          {isPermitted: true, fleet: slowFleet{readyAt: 3}, wantsWait: true},
+		"in a dry run":        {isPermitted: true, isDryRun: true, fleet: slowFleet{readyAt: never}},
+		"on a healthy bucket": {fleet: slowFleet{readyAt: never}},
+		"never ready":         {isPermitted: true, fleet: slowFleet{readyAt: never}, wantsWait: true, wantsNote: true},
+		"in an outage": {
+			isPermitted: true, fleet: slowFleet{readyAt: 3, err: errors.New("no servers")},
+			wantsWait: true, wantsNote: true,
+		},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			r := &run{Config: Config{Operator: quietOperator{}, DryRun: c.isDryRun}, nodes: &c.fleet}
+			r.result.Permitted = c.isPermitted
+			r.awaitReady(t.Context(), c.fleet.state())
+
+			if hasWaited := c.fleet.surveys > 0; hasWaited != c.wantsWait {
+				t.Errorf("%s: the run makes %d more surveys; want any: %t", name, c.fleet.surveys, c.wantsWait)
+			}
+			if hasNote := len(r.result.Notes) > 0; hasNote != c.wantsNote {
+				t.Errorf("%s: the run has the notes %v; want one: %t", name, r.result.Notes, c.wantsNote)
+			}
+		})
 	}
 }

@@ -88,6 +88,9 @@ func TestRecoverRefusesABucketThatWasCompactedSince(t *testing.T) {
 func TestTheDryRunFindsABucketWithoutTTLs(t *testing.T) {
 	f := newLossFleet(t, natskv.BucketConfig{MessageTTL: natskv.Required}, natstest.Options{})
 	n := f.add("n", "")
+	testkit.Eventually(t, "the node knows that no row expired during its load", func() bool {
+		return n.db.Status().Owed == ""
+	})
 	route := &foldtestv1.Route{Tenant: "a", Domain: "1"}
 	testkit.Value(n.db.With(fold.WithTTL(time.Hour)).Route.Put(t.Context(), route))
 	f.config.MessageTTL = natskv.Off

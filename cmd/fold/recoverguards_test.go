@@ -159,3 +159,23 @@ func TestRecoverStopsIfTheBucketIsLostAgain(t *testing.T) {
 	f.recover(n.dir, recovery.Recovered)
 	f.wantRows(n)
 }
+
+// A tool that listens to all subjects makes the nodes wait for answers when they ask their peers for evicted rows.
+func TestRecoverEndsOnceTheNodesHaveAskedTheirPeers(t *testing.T) {
+	testkit.Long(t)
+	f := newLossFleet(t, natskv.BucketConfig{MaxAge: time.Hour}, natstest.Options{})
+	nodes := []*lossNode{f.add("a", ""), f.add("b", "")}
+	f.set("old", "a.1", "a.2")
+	f.catchUp(nodes...)
+	f.recreate()
+	f.set("later", "a.3", "a.3")
+	f.evict()
+	testkit.Value(f.js.Conn().SubscribeSync(">"))
+
+	r := f.recover(nodes[0].dir, recovery.Recovered, "--force")
+	for _, n := range nodes {
+		if err := n.db.Status().Ready(); err != nil {
+			t.Errorf("node %s is not ready: %v; the command's notes are %v", n.name, err, r.Notes)
+		}
+	}
+}

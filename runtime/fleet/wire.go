@@ -110,7 +110,8 @@ type answer struct {
 	Overlaps bool `json:"overlaps,omitempty"`
 	// OnHead means that Serving is about the question's Head.
 	OnHead bool `json:"on_head,omitempty"`
-	// CatchingUp comes with OnHead. It is fold.Status.CatchingUp, which can outlast the head that was asked about.
+	// CatchingUp reports whether the node is still loading updates, or asking its peers for evicted rows. It is set
+	// only if OnHead is true.
 	CatchingUp bool `json:"catching_up,omitempty"`
 	// ShowsServed, in a status, means that the node knows question.Served.
 	ShowsServed bool `json:"shows_served,omitempty"`

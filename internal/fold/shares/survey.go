@@ -52,7 +52,8 @@ type Node struct {
 	Log     int64
 	Applied uint64
 	AtSite  bool
-	// CatchingUp is that of fold.Status. Even a node that follows may still be asking its peers for evicted rows.
+	// CatchingUp reports whether the node is still loading updates, or asking its peers for evicted rows. It can be
+	// true even if State is Follows.
 	CatchingUp bool
 	Account
 }

@@ -206,24 +206,27 @@ func (r *run) conclude(ctx context.Context, s shares.Survey) error {
 		return nil
 	}
 	r.noteBucket(ctx)
+	if err := r.awaitReady(ctx, s); err != nil {
+		return err
+	}
 	r.result.Outcome = Recovered
-	r.awaitReady(ctx, s)
 	return nil
 }
 
 // awaitReady waits a while for the nodes that are still catching up after a permit. They are usually asking their peers
-// for evicted rows, which may take long. The recovery has succeeded by now, so an error only ends the wait.
-func (r *run) awaitReady(ctx context.Context, s shares.Survey) {
+// for evicted rows, which may take long. The rows are back by now, so it fails only if the bucket is lost again.
+func (r *run) awaitReady(ctx context.Context, s shares.Survey) error {
 	if !r.result.Permitted || r.DryRun {
-		return
+		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, readyTime)
 	defer cancel()
 
+	recovered := s.Log
 	for {
 		unready := shares.Names(s.Where(func(n shares.Node) bool { return n.CatchingUp }))
 		if len(unready) == 0 {
-			return
+			return nil
 		}
 
 		r.Operator.Step("waiting for " + nameList(unready))
@@ -234,7 +237,10 @@ func (r *run) awaitReady(ctx context.Context, s shares.Survey) {
 		if err != nil || ctx.Err() != nil {
 			r.note("`fold status DIR` on each says what it is doing", "these nodes are not ready yet: %s",
 				nameList(unready))
-			return
+			return nil
+		}
+		if err := checkNotLostAgain(s.Log, recovered, recovered.Last); err != nil {
+			return err
 		}
 	}
 }

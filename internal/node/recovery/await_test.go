@@ -6,9 +6,12 @@ import (
 	"math"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/typedfold/fold/internal/fold/ahead"
 	"github.com/typedfold/fold/internal/fold/shares"
+	"github.com/typedfold/fold/internal/testkit"
+	"github.com/typedfold/fold/runtime/kv"
 )
 
 // slowFleet has one node, which is catching up until a certain survey.
@@ -47,7 +50,7 @@ func TestARunWaitsAWhileUntilTheNodesAreReady(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			r := &run{Config: Config{Operator: quietOperator{}, DryRun: c.isDryRun}, nodes: &c.fleet}
 			r.result.Permitted = c.isPermitted
-			r.awaitReady(t.Context(), c.fleet.state())
+			testkit.Must(t, r.awaitReady(t.Context(), c.fleet.state()))
 
 			if hasWaited := c.fleet.surveys > 0; hasWaited != c.wantsWait {
 				t.Errorf("%s: the run makes %d more surveys; want any: %t", name, c.fleet.surveys, c.wantsWait)
@@ -55,6 +58,18 @@ func TestARunWaitsAWhileUntilTheNodesAreReady(t *testing.T) {
 			if hasNote := len(r.result.Notes) > 0; hasNote != c.wantsNote {
 				t.Errorf("%s: the run has the notes %v; want one: %t", name, r.result.Notes, c.wantsNote)
 			}
+		})
+	}
+}
+
+func TestALossDuringTheWaitForReadyNodesFailsTheRun(t *testing.T) {
+	for _, recovered := range []kv.LogInfo{{Created: time.Unix(1, 0)}, {Last: 5}} { // re-created, and restored
+		synctest.Test(t, func(t *testing.T) {
+			fleet := &slowFleet{readyAt: 1}
+			r := &run{Config: Config{Operator: quietOperator{}}, nodes: fleet, result: Result{Permitted: true}}
+			s := fleet.state()
+			s.Log = recovered
+			wantRefusal(t, r.awaitReady(t.Context(), s), "changed")
 		})
 	}
 }

@@ -2,6 +2,7 @@ package recovery
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -233,6 +234,9 @@ func (r *run) awaitReady(ctx context.Context, s shares.Survey) error {
 		err := backoff.Sleep(ctx, surveyPause)
 		if err == nil {
 			s, err = r.nodes.Survey(ctx)
+		}
+		if isLost := errors.Is(err, kv.ErrBucketNotFound) || errors.Is(err, kv.ErrLogRewound); isLost {
+			return fmt.Errorf("the bucket was lost again: %w", err)
 		}
 		if err != nil || ctx.Err() != nil {
 			r.note("`fold status DIR` on each says what it is doing", "these nodes are not ready yet: %s",

@@ -73,3 +73,15 @@ func TestALossDuringTheWaitForReadyNodesFailsTheRun(t *testing.T) {
 		})
 	}
 }
+
+func TestASurveyThatFailsBecauseOfALossFailsTheRun(t *testing.T) {
+	for _, loss := range []error{kv.ErrBucketNotFound, kv.ErrLogRewound} {
+		synctest.Test(t, func(t *testing.T) {
+			fleet := &slowFleet{readyAt: 1, err: loss}
+			r := &run{Config: Config{Operator: quietOperator{}}, nodes: fleet, result: Result{Permitted: true}}
+			if err := r.awaitReady(t.Context(), fleet.state()); !errors.Is(err, loss) {
+				t.Errorf("the wait returns %v, want %v", err, loss)
+			}
+		})
+	}
+}

@@ -53,13 +53,13 @@ QUICK_FLAGS := -tags=$(NO_ZSTD) -gcflags=all=-dwarf=false $(foreach p,$(NOT_INLI
 LINK = $(if $(filter linux,$(shell $(GO) env GOOS)),-ldflags=-linkmode=internal)
 
 # These targets compile with less CPU, and share what they compile. Benchmarks and releases keep Go's defaults.
-QUICK := demo test test-long testtools generate checkgenerate vet lint api race race-short race-build luck luck-long life layouts \
+QUICK := demo test test-long testtools generate checkgenerate vet lint api race race-short luck luck-long life layouts \
 	partitions rollouts nginx bench-build
 $(QUICK): export GOFLAGS = $(QUICK_FLAGS)
 $(QUICK): export GOGC = 400
 
 # The last release, with which make api compares.
-RELEASED ?= 987aa549
+RELEASED ?= 8a9e48cf
 
 .DEFAULT_GOAL := help
 
@@ -138,6 +138,9 @@ lint: ## Check formatting, proto style, and run staticcheck
 	$(TOOL) buf lint
 	for dir in $(WORKSPACES); do $(BUF_IN_DIR) lint || exit 1; done
 	$(TOOL) staticcheck -tags $(TAGS),$(NO_ZSTD) ./...
+
+.PHONY: check-cgo
+check-cgo: race-short bench-build ## Run the checks that need a C compiler, which .ci/run leaves out
 
 .PHONY: api
 api: ## Check that no documented name of the last release is gone or changed; RELEASED=commit
@@ -395,10 +398,6 @@ testtools: ## Compile the programs that the second tier runs, so that no test wa
 	$(GO) build -o .tmp/nats -modfile=tools/go.mod github.com/nats-io/natscli/nats
 	$(TOOL) buf --version
 	$(GO) build -modfile=tools/go.mod -ldflags='-s -w' -buildvcs=false -o .tmp/versitygw github.com/versity/versitygw/cmd/versitygw
-
-.PHONY: race-build
-race-build: ## Compile what make race-short runs (needs a C compiler)
-	CGO_ENABLED=1 $(GO) list -race -tags s3only,$(NO_ZSTD) -export -deps -test $(RACE_WHOLE) $(RACE_PARTS) >/dev/null
 
 .PHONY: dst-binary
 dst-binary: ## Compile the fault schedules

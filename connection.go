@@ -11,7 +11,7 @@ import (
 	"github.com/typedfold/fold/internal/nats/natsdial"
 	"github.com/typedfold/fold/internal/sys/pace"
 	"github.com/typedfold/fold/internal/sys/task"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 )
 
 // This file keeps a node from going stale unnoticed on a connection that gives up.

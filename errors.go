@@ -1,8 +1,9 @@
 package fold
 
 import (
-	"github.com/typedfold/fold/internal/node/place"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/internal/follow/kept"
+	"github.com/typedfold/fold/internal/node/storedir"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -29,6 +30,11 @@ type ConflictError = runtime.ConflictError
 //	At    Rev[K] // the revision that was given
 type RevError[K Key] = runtime.RevError[K]
 
+// ErrNoChoice matches the error of [Open] for the first node of a table that has not said what the bucket's max age or
+// size limit means for its rows. Set on_age_out on the table, or pass [KeepEvictedRows]. Any other node of such a table
+// keeps the rows, and reports a problem.
+var ErrNoChoice = kept.ErrNoChoice
+
 // ErrStopped matches the error of a call that waits on a DB which has stopped or is closed.
 var ErrStopped = runtime.ErrStopped
 
@@ -50,7 +56,7 @@ var ErrRevertIncomplete = runtime.ErrRevertIncomplete
 
 // ErrOnlyCopy means that a damaged store was left in place, because its rows may exist nowhere else. The error says why, and
 // also matches store.ErrCorrupt.
-var ErrOnlyCopy = place.ErrOnlyCopy
+var ErrOnlyCopy = storedir.ErrOnlyCopy
 
 // ErrPageToken matches the error of a listing whose [Page] has a token that is damaged, or is from another listing.
 var ErrPageToken = runtime.ErrPageToken

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 )
 
 // ErrLockLost matches the error of [DB.Lock] or [DB.TryLock] if the lock was lost while work ran. The work may be done

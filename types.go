@@ -3,7 +3,7 @@ package fold
 import (
 	"google.golang.org/protobuf/proto"
 
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 )
 
 // The types of package runtime that most programs name.

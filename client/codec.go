@@ -151,7 +151,7 @@ func (r *SequencedRecord) decode(b []byte) error {
 	if err := proto.Unmarshal(b, &m); err != nil {
 		return err
 	}
-	*r = SequencedRecord{SeqNum: m.GetSeqNum(), Timestamp: m.GetTimestamp(), Record: Record{Body: slices.Clip(m.GetBody())}}
+	*r = SequencedRecord{SeqNum: m.GetSeqNum(), Timestamp: m.GetTimestamp(), Body: slices.Clip(m.GetBody())}
 	for _, h := range m.GetHeaders() {
 		r.Headers = append(r.Headers, Header{Name: h.GetName(), Value: slices.Clip(h.GetValue())})
 	}

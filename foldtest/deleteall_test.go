@@ -21,7 +21,7 @@ import (
 	manualv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/manual/v1"
 	manual "github.com/typedfold/fold/internal/testkit/foldtest/gen/manual/v1/manualv1fold"
 	"github.com/typedfold/fold/internal/testkit/ondisk"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
@@ -204,6 +204,7 @@ type itemNode struct {
 func openItems(t *testing.T, log *kvtest.Log, dir string, opts ...fold.Option) itemNode {
 	plain := func(c *fold.Config) { c.Store.BallastBytes, c.HTTP.NoSocket = -1, true }
 	opts = append(opts, plain, onBucket(log), fold.Logger(testkit.Logger(t, "a node")))
+	opts = append(opts, fold.KeepEvictedRows())
 	db := testkit.Value(fold.Open(t.Context(), nil, dir, life.Edge, opts...))
 	t.Cleanup(func() { _ = db.Close() }) // the test may have closed it
 	return itemNode{db, t, log}

@@ -45,7 +45,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/typedfold/fold"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -55,7 +55,8 @@ import (
 const dir = "foldtest.memory"
 
 // Open is fold.Open on an empty bucket of its own. It fails the test on an error, and closes the DB when the test ends.
-// The bucket allows TTLs if fold.CreateBucket says so.
+// The bucket allows TTLs or has a max age if fold.CreateBucket says so.
+// With a max age, each table needs the same choice as in NATS; see fold.ErrNoChoice.
 func Open[T any](t testing.TB, schema runtime.Schema[T], opts ...fold.Option) *fold.DB[T] {
 	t.Helper()
 	return open(t.Context(), t, schema, opts)

@@ -27,7 +27,7 @@ func TestWriteWaitsForAnEvictedRowThatIsOnItsWay(t *testing.T) {
 		})
 		const maxAge = 4 * time.Second
 		log := kvtest.NewLog(kvtest.Options{Bucket: "admin", Limits: kvtest.Limits{MaxAge: maxAge}})
-		db := foldtest.Open(t, admin.Admin, onBucket(log), hook)
+		db := foldtest.Open(t, admin.Admin, onBucket(log), hook, fold.KeepEvictedRows())
 
 		testkit.Value(admin.NewTenantWriter(log).Put(t.Context(), &adminv1.Tenant{Id: "acme"}))
 		synctest.Wait()

@@ -19,7 +19,7 @@ func afterTTL(t *testing.T, markerTTL, ttl time.Duration) *keptWorld {
 	limits := kvtest.Limits{MaxAge: keptMaxAge, AllowTTL: true, MarkerTTL: markerTTL}
 	w := &keptWorld{t: t, log: kvtest.NewLog(kvtest.Options{Bucket: "admin", Limits: limits})}
 	w.Process = foldtest.Start(t, admin.Admin,
-		onBucket(w.log), fold.Journal(0, 0))
+		onBucket(w.log), fold.KeepEvictedRows(), fold.Journal(0, 0))
 
 	w.shop = testkit.Value(w.With(fold.WithTTL(ttl)).App.Put(t.Context(), healthyApp(shopApp, "old")))
 	testkit.Must(t, w.Close())

@@ -133,6 +133,54 @@ func TestTryLockTakesOnlyADeadHoldersLock(t *testing.T) {
 	})
 }
 
+// lockWithin calls Lock with a deadline, and reports whether it got the lock.
+func lockWithin(t *testing.T, p *edgeProcess, limit time.Duration) bool {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), limit)
+	defer cancel()
+	err := p.Lock(ctx, "job", ttl, noWork)
+	if err != nil {
+		wantLockError(t, "Lock", err, context.DeadlineExceeded)
+	}
+	return err == nil
+}
+
+func TestShortCallsTakeOnlyADeadHoldersLock(t *testing.T) {
+	for _, pause := range []time.Duration{0, ttl / 2} {
+		withTwoProcesses(t, func(t *testing.T, a, b *edgeProcess) {
+			holdLock(t.Context(), t, a)
+			for began := time.Now(); time.Since(began) < 3*ttl; time.Sleep(pause) {
+				if lockWithin(t, b, ttl/20) {
+					t.Fatal("a call has taken the lock of a live process")
+				}
+			}
+
+			a.Crash()
+			died := time.Now()
+			for !lockWithin(t, b, ttl/20) && time.Since(died) < 3*ttl {
+				time.Sleep(pause)
+			}
+			least, most := ttl*3/4, ttl+ttl/10+pause
+			if took := time.Since(died); took < least || took > most {
+				t.Errorf("the lock was free %v after its holder's death, want %v to %v", took, least, most)
+			}
+		})
+	}
+}
+
+func TestLockOfALongDeadHolderTakesAThirdOfItsTTL(t *testing.T) {
+	withTwoProcesses(t, func(t *testing.T, a, b *edgeProcess) {
+		holdLock(t.Context(), t, a)
+		a.Crash()
+		time.Sleep(ttl)
+		began := time.Now()
+		testkit.Must(t, b.Lock(t.Context(), "job", ttl, noWork))
+		if took := time.Since(began); took < ttl/3 || took > ttl/2 {
+			t.Errorf("Lock took %v, want %v to %v", took, ttl/3, ttl/2)
+		}
+	})
+}
+
 func TestCutOffHolderLosesItsLockFirst(t *testing.T) {
 	for _, result := range []error{nil, errors.New("the job has failed")} {
 		withTwoProcesses(t, func(t *testing.T, a, b *edgeProcess) {

@@ -12,7 +12,7 @@ import (
 	judge "github.com/typedfold/fold/internal/testkit/foldtest/gen/judge/v1/judgev1fold"
 	spelledv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/spelled/v1"
 	spelled "github.com/typedfold/fold/internal/testkit/foldtest/gen/spelled/v1/spelledv1fold"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 )
 
 type mutable[K fold.Key, V proto.Message] interface {

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 )
 
 // Process is one run of a node that a test can cut off and crash.

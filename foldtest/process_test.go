@@ -17,7 +17,7 @@ import (
 	"github.com/typedfold/fold/examples/routes/gen/tunnels/v1/tunnelsv1fold"
 	"github.com/typedfold/fold/foldtest"
 	"github.com/typedfold/fold/internal/follow/problem"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
 )
 

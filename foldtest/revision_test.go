@@ -9,7 +9,7 @@ import (
 	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
 	"github.com/typedfold/fold/foldtest"
 	"github.com/typedfold/fold/internal/testkit"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 )
 
 func TestRevisionPrintsItsKeyAndSequence(t *testing.T) {

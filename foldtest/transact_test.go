@@ -18,7 +18,7 @@ import (
 	billing "github.com/typedfold/fold/internal/testkit/foldtest/gen/billing/v1/billingv1fold"
 	ownedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1"
 	owned "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )

@@ -133,7 +133,7 @@ func TestOneOfANodesRacingWritesGetsTheValue(t *testing.T) {
 func TestAnEvictedRowKeepsItsUniqueValue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := kvtest.NewLog(kvtest.Options{Bucket: "test", Limits: kvtest.Limits{MaxAge: keptMaxAge, AllowTTL: true}})
-		db, ctx := foldtest.Open(t, indexed.Test, onBucket(log)), t.Context()
+		db, ctx := foldtest.Open(t, indexed.Test, onBucket(log), fold.KeepEvictedRows()), t.Context()
 		testkit.Value(db.Tables.Host.Put(ctx, hostWith("kept", "1")))
 		testkit.Value(db.With(fold.WithTTL(time.Second)).Host.Put(ctx, hostWith("ended", "2")))
 		time.Sleep(2 * keptMaxAge)

@@ -1,4 +1,4 @@
-package fold_test
+package runtime_test
 
 import (
 	"context"
@@ -21,7 +21,7 @@ import (
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
@@ -103,6 +103,7 @@ func (a *adoption) open(r itemRelease, follows bool, dir string, more ...node.Op
 		}).Option())
 	}
 	schema := runtime.NewSchema("test", func(b *runtime.Binder) itemTable { return runtime.BindTable(b, desc) })
+	options = append(options, node.KeepEvictedRows())
 	db, err := node.Open(testkit.Context(a.T), nil, dir, schema, append(options, more...)...)
 	testkit.Must(a.T, err)
 	a.Cleanup(func() { _ = db.Close() })

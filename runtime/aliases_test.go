@@ -1,7 +1,7 @@
-package fold_test
+package runtime_test
 
 import (
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
 )
 

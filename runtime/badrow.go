@@ -1,4 +1,4 @@
-package fold
+package runtime
 
 import (
 	"context"
@@ -130,7 +130,12 @@ func (t *table) callLoad(ctx context.Context, g store.Getter, timer *follower.Ca
 // describeTable returns what package badrow needs to compare a table's rows in snap with the bucket.
 func (b *Builder) describeTable(t *table, snap store.Snapshot) (badrow.Table, error) {
 	info, cursor := b.recovery.log, snap.Cursor()
-	audited := b.o.Repair.AuditEvery >= 0 && eviction.Of(info.Retention).Remembering(cursor).ListsAllRows()
+	facts, err := layout.ReadFacts(snap, cursor)
+	if err != nil {
+		return badrow.Table{}, err
+	}
+	hasAllRows := eviction.HasAllRows(info.Retention, cursor, facts.Expired == layout.ExpiredGone)
+	audited := b.o.Repair.AuditEvery >= 0 && hasAllRows
 	d := badrow.Table{
 		Scope: b.o.Scope, Bounds: t.Bounds(t.Schema.Prefix()), Owns: t.owns,
 		Drops: t.drops(), AbsenceRemoves: t.drops() || audited, After: cursor.Revision(),
@@ -219,7 +224,7 @@ func (r *recovery) catchUp(ctx context.Context, f *Fold) error {
 	if !needed && (!r.plan.CatchUp && r.log == nil || !f.follower.Status().Resumed) {
 		return nil
 	}
-	wait := follower.StartWait{Wait: start.Wait{Needed: needed}, Audit: r.plan.Audit}
+	wait := follower.StartWait{Needed: needed, Audit: r.plan.Audit}
 	if err := f.catchUpAtStart(ctx, wait); errors.Is(err, start.ErrSlowCall) {
 		go recovery{ahead: r.ahead}.checkAheadLater(context.WithoutCancel(ctx), f)
 		return nil

@@ -1,4 +1,4 @@
-package fold
+package runtime
 
 import (
 	"cmp"
@@ -183,6 +183,9 @@ func (b *Builder) Start(ctx context.Context) (*Fold, error) {
 	if err := errors.Join(b.errs...); err != nil {
 		return nil, fmt.Errorf("start fold: %w", err)
 	}
+	if err := b.checkScope(); err != nil {
+		return nil, fmt.Errorf("start the node of bucket %q: %w", b.name, err)
+	}
 	if c := capability.OfBucket(b.bucket).Recreatable; c != nil { // before anything calls MustExist
 		b.createBucket = c.Creator()
 	}
@@ -209,6 +212,9 @@ func (b *Builder) start(ctx context.Context) (_ *Fold, err error) {
 	f.describeTransient(&cfg, b.createBucket)
 	f.describeTrimmed(&cfg)
 	cfg.HasPeers = core.HasPeers(b) && len(cfg.KeptTables) > 0
+	if err := b.describeChoice(&cfg); err != nil {
+		return nil, err
+	}
 	f.sink.describeRetries(&cfg)
 	if err := f.describeErasures(ctx, &cfg); err != nil {
 		return nil, fmt.Errorf("start the node of bucket %q: record the tables with secrets: %w", b.name, err)
@@ -219,7 +225,6 @@ func (b *Builder) start(ctx context.Context) (_ *Fold, err error) {
 		return nil, fmt.Errorf("start the node of bucket %q: open the journal: %w", b.name, err)
 	}
 	f.eraseSecretsAtRepairs(&cfg)
-	f.warnOfUnmatchedScope()
 	f.begin(cfg)
 	if f.sink.journal != nil {
 		f.keepJournal()

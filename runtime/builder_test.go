@@ -1,4 +1,4 @@
-package fold_test
+package runtime_test
 
 import (
 	"errors"
@@ -21,7 +21,7 @@ import (
 	foldtestv2 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v2"
 	ft2 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v2/foldtestv2fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -54,15 +54,15 @@ func (s *strange[P]) ProtoReflect() protoreflect.Message {
 func strangeTable(key string) protoreflect.MessageDescriptor {
 	o := &descriptorpb.MessageOptions{}
 	proto.SetExtension(o, foldv1.E_Table, &foldv1.Table{Key: key, Bucket: "test"})
-	m := &descriptorpb.DescriptorProto{Name: proto.String("Strange"), Options: o}
+	m := &descriptorpb.DescriptorProto{Name: new("Strange"), Options: o}
 	for i, name := range []string{"x", "y"} {
 		m.Field = append(m.Field, &descriptorpb.FieldDescriptorProto{
-			Name: proto.String(name), Number: proto.Int32(int32(i + 1)),
+			Name: new(name), Number: new(int32(i + 1)),
 			Label: descriptorpb.FieldDescriptorProto_LABEL_OPTIONAL.Enum(), Type: descriptorpb.FieldDescriptorProto_TYPE_STRING.Enum(),
 		})
 	}
 	f, err := protodesc.NewFile(&descriptorpb.FileDescriptorProto{
-		Name: proto.String("strange.proto"), Package: proto.String("strange"), Syntax: proto.String("proto3"),
+		Name: new("strange.proto"), Package: new("strange"), Syntax: new("proto3"),
 		MessageType: []*descriptorpb.DescriptorProto{m}, Dependency: []string{"fold/v1/options.proto"},
 	}, protoregistry.GlobalFiles)
 	if err != nil {

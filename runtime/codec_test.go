@@ -1,4 +1,4 @@
-package fold_test
+package runtime_test
 
 import (
 	"errors"
@@ -14,7 +14,7 @@ import (
 	codecv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1"
 	cd "github.com/typedfold/fold/internal/testkit/foldtest/gen/codec/v1/codecv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
@@ -150,15 +150,15 @@ func TestRawTexts(t *testing.T) {
 	f := rig.StartCodec(t, log, cd.RawTextDesc, runtime.Options{})
 	one := rig.StartCodec(t, log, cd.RawOneDesc, runtime.Options{})
 	w, ctx, k := cd.NewRawTextWriter(log), testkit.Context(t), cd.RawTextKey{Name: "motd"}
-	testkit.Value(w.PutAt(ctx, k, &codecv1.RawText{Text: proto.String("héllo")}))
+	testkit.Value(w.PutAt(ctx, k, &codecv1.RawText{Text: new("héllo")}))
 	rig.WantMessage(t, log, k.String(), "héllo", rig.TypeRaw)
-	f.Want(t, k, &codecv1.RawText{Text: proto.String("héllo")})
+	f.Want(t, k, &codecv1.RawText{Text: new("héllo")})
 	testkit.Value(w.PutAt(ctx, k, &codecv1.RawText{})) // unset is no bytes, and no bytes are the empty text
 	rig.WantMessage(t, log, k.String(), "", rig.TypeRaw)
-	f.Want(t, k, &codecv1.RawText{Text: proto.String("")})
+	f.Want(t, k, &codecv1.RawText{Text: new("")})
 	putTyped(t, log, k.String(), "\xff", "text/plain")
 	f.WantCode(t, k.String(), runtime.ValueDecode)
-	_, err := w.PutAt(ctx, k, &codecv1.RawText{Text: proto.String("\xff")})
+	_, err := w.PutAt(ctx, k, &codecv1.RawText{Text: new("\xff")})
 	rig.WantRejected(t, "no UTF-8", err, runtime.ValueDecode)
 
 	testkit.Value(cd.NewRawOneWriter(log).Put(ctx, &codecv1.RawOne{Text: "x"}))

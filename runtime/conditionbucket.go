@@ -1,4 +1,4 @@
-package fold
+package runtime
 
 // findBucketFull does not tell a mirror from its origin, since fold bucket check has the remedy for each.
 func findBucketFull(s *inspection) {

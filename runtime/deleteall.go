@@ -1,4 +1,4 @@
-package fold
+package runtime
 
 import (
 	"context"
@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/gate"
-	"github.com/typedfold/fold/internal/fold/plan"
+	"github.com/typedfold/fold/internal/fold/write/gate"
+	"github.com/typedfold/fold/internal/fold/write/plan"
 	"github.com/typedfold/fold/internal/kv/bucket"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
@@ -151,7 +151,7 @@ func (w *writer) addKeptRows(ctx context.Context, r *plan.Removal) error {
 		}
 	}
 
-	mayLackRows := r.MayMissRows() || w.keptForPlan(r.Log) != nil
+	mayLackRows := r.MayMissRows() || w.keptForPlan(ctx, r.Log) != nil
 	if !mayLackRows {
 		return nil
 	}

@@ -1,6 +1,6 @@
-// Package fold, at path runtime, is the layer below the module's root package, for generated code and special needs.
+// Package runtime is the layer below the module's root package, for generated code and special needs.
 // Start with Open in the root package, which has the defaults for production. Use this one for another store, a writer without
-// a local copy, or the options and errors that the root does not name. Beside the root, import it as runtime.
+// a local copy, or the options and errors that the root does not name.
 //
 // Unlike Open, the zero [Options] stop a fold after 16 failed commits and when updates that it missed were evicted, and keep
 // no journal. Start does not wait for a first load or open a socket, and a [Writer] does not wait for a fold.
@@ -63,8 +63,7 @@
 //   - To fill an empty directory before opening it, use Transport.Bootstrap or fold import. They copy files, so give
 //     each store kind its own key.
 //
-// Such artifacts are usable until their cursor expires, and nodes don't export them on request. Give each bucket and
-// scope its own Key.
+// Such artifacts are usable until their cursor expires. Give each bucket and scope its own Key.
 //
 // # Wrapping a store or a bucket
 //
@@ -99,4 +98,4 @@
 //   - Key fields: [KeyFields], [RequiredFields], [FieldsKey], [KeyFiller] and [FillKey].
 //   - Indexes: [IndexKey], [NewIndexKey], [IndexedTable], [GetIndex], [PeekUnique], [ListIndex], [CountIndex]
 //     and [PeekListIndex].
-package fold
+package runtime

@@ -1,4 +1,4 @@
-package fold_test
+package runtime_test
 
 import (
 	"fmt"

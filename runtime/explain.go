@@ -1,11 +1,16 @@
-package fold
+package runtime
 
 import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
+	"slices"
 
 	"github.com/typedfold/fold/internal/follow/follower"
+	"github.com/typedfold/fold/internal/follow/kept"
+	kvbucket "github.com/typedfold/fold/internal/kv/bucket"
+	"github.com/typedfold/fold/internal/kv/eviction"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -43,7 +48,7 @@ const (
 	AuditNone AuditVerdict = "none"
 	// AuditSettles means that the audit would succeed, deleting the rows that its report counts.
 	AuditSettles AuditVerdict = "settle"
-	// AuditUnproven means that the bucket's listing may be incomplete, so only a restore clears the pending audit.
+	// AuditUnproven means that the bucket's listing may be incomplete, so only a peer's rows clear the pending audit.
 	AuditUnproven AuditVerdict = "unproven"
 	// AuditBehind means that the bucket is ahead of the store, so only a running fold can be audited.
 	AuditBehind AuditVerdict = "behind"
@@ -153,6 +158,29 @@ func newExplainer(bucket Bucket, s Store, o ExplainOptions) (*explainer, error) 
 	x.known, x.pending = facts.Log, facts.Audit
 	if facts.Mirror {
 		x.tables = repair.Tables{Mirror: true, Kind: func(string) protocol.RowKind { return protocol.RowMirrored }}
+	} else if len(facts.Dropped) > 0 {
+		x.tables.Kind = func(key string) protocol.RowKind {
+			if slices.ContainsFunc(facts.Dropped, func(pattern string) bool { return kept.Matches(pattern, key) }) {
+				return protocol.RowMirrored
+			}
+			return protocol.RowKept
+		}
+	}
+	x.o.Repair.AdoptNewLog = o.Repair.AdoptNewLog || facts.Transient // such rows need no permit
+	if err := follower.RecallTTLs(s, kvbucket.SeenTTLOf(bucket)); err != nil {
+		return nil, err
+	}
+	if facts.Expired == layout.ExpiredGone {
+		record, err := store.Meta(s, layout.MetaBoundedTo)
+		if err != nil {
+			return nil, err
+		}
+		x.tables.OnlyTTLs = func(log kv.LogInfo) (uint64, bool) {
+			if !eviction.Of(log.Retention).OnlyByTTL() {
+				return math.MaxUint64, false
+			}
+			return layout.ParseBoundedTo(string(record)).Revision, true
+		}
 	}
 	x.Bucket, x.Scope = bucket.Name(), x.scope.String()
 	x.Cursor, x.SeenEvicting = x.cursor.Revision(), x.cursor.SeenEvicting
@@ -240,7 +268,8 @@ func (x *explainer) repair(ctx context.Context, q repair.Request) error {
 		if err != nil {
 			return err
 		}
-		out.Owed = out.Owed.Add(follower.Doubts(x.tables, follower.OpenedInput(info, kv.Cursor{}, out.Listed).AuditReasons), info.Last)
+		why := follower.OpenedInput(info, kv.Cursor{}, out.Listed).AuditReasons
+		out.Owed = out.Owed.Add(follower.Doubts(x.tables, info, why), info.Last)
 	}
 	x.ThenOwed = describeAudit(out.Owed)
 	return nil

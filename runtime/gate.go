@@ -1,4 +1,4 @@
-package fold
+package runtime
 
 import (
 	"bytes"
@@ -8,10 +8,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/claims"
-	"github.com/typedfold/fold/internal/fold/gate"
-	"github.com/typedfold/fold/internal/fold/plan"
-	"github.com/typedfold/fold/internal/fold/unique"
+	"github.com/typedfold/fold/internal/fold/write/claims"
+	"github.com/typedfold/fold/internal/fold/write/gate"
+	"github.com/typedfold/fold/internal/fold/write/plan"
+	"github.com/typedfold/fold/internal/fold/write/unique"
 	"github.com/typedfold/fold/internal/follow/condition"
 	"github.com/typedfold/fold/internal/row/index"
 	"github.com/typedfold/fold/internal/row/rowcodec"
@@ -28,6 +28,9 @@ var ErrHasDeadline = gate.ErrHasDeadline
 // gated returns an operation of the writer for the gate.
 func (w *writer) gated(op kv.BatchOp) gate.Op {
 	g := gate.Op{BatchOp: op, Indexes: w.indexes(nil), AllowsDuplicates: w.o.duplicates}
+	if s := w.session(); s != nil {
+		g.Session = s.s
+	}
 	if c, err := w.desc.compile(); err == nil { // otherwise the operation is never sent
 		g.Table = c.Table
 	}
@@ -67,10 +70,20 @@ func gateOf(n int, writerOf func(i int) *writer) gate.Gate {
 
 func (w *writer) gate() gate.Gate { return gateOf(1, func(int) *writer { return w }) }
 
+// pass takes a write through a gate, under the fence of w.
+func (w *writer) pass(ctx context.Context, g gate.Gate, write *gate.Write) (kv.Version, error) {
+	g.Fenced = w.fence.on(w.bucket)
+	if call := reconcileCallOf(ctx); call != nil {
+		g.Sending = func(ops []kv.BatchOp) func(kv.Version, error) { return call.writing(w.bucket, ops...) }
+	}
+	last, err := g.Write(ctx, write)
+	return last, refusedBy(write.Ops, err)
+}
+
 // warnOfUnchecked implements gate.Gate.Warn.
 func (w *writer) warnOfUnchecked(table string, why error) {
 	w.logger().Warn("fold: unique values are checked only against the last two minutes of writes, since this writer "+
-		"lacks rows of the table and no node has answered", "table", table, "err", why,
+		"can't list the table and no node has answered", "table", table, "err", why,
 		"hint", "run a node that has the whole table, and give it and this user the role writer")
 }
 
@@ -161,9 +174,15 @@ func (r *servedRows) Value(key string) *kv.Update {
 	if err != nil || !row.Exists {
 		return nil
 	}
-	value := bytes.Clone(row.Value)
-	return &kv.Update{Op: kv.OpPut, Key: key, Version: row.Version, Value: value, ContentType: row.ContentType}
+	u := &kv.Update{Op: kv.OpPut, Key: key, Version: row.Version, UnixNano: row.UnixNano, ContentType: row.ContentType}
+	u.Value = bytes.Clone(row.Value)
+	if t.mayHaveTTLs() {
+		u.TTL, _ = store.TTLOf(s, key, row.Version.Seq()) // the fold reports a store that fails
+	}
+	return u
 }
+
+func (r *servedRows) ServerTime() time.Time { return r.f.follower.ServerTime() }
 
 func (r *servedRows) Follows(x *index.Table, prefix string) bool {
 	log, _ := r.f.follower.Reading()

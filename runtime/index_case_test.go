@@ -1,4 +1,4 @@
-package fold_test
+package runtime_test
 
 import (
 	"errors"
@@ -21,7 +21,7 @@ import (
 	casedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/cased/v1"
 	cased "github.com/typedfold/fold/internal/testkit/foldtest/gen/cased/v1/casedv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
 

@@ -1,4 +1,4 @@
-package fold_test
+package runtime_test
 
 import (
 	"fmt"
@@ -12,7 +12,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
 	"github.com/typedfold/fold/internal/testkit/ondisk"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -48,7 +48,9 @@ func TestNoHintOfANodeInMemoryNeedsADirectory(t *testing.T) {
 	table := func(t runtime.TableStatus) runtime.Status { return runtime.Status{Tables: []runtime.TableStatus{t}} }
 	deleted := &runtime.MassDelete{Last: now, Removed: 100, FirstRevision: 7}
 	// These parts of a hint need a store or an artifact on a disk.
-	needs := []string{"fold rows", "fold log", "fold revert", "fold put-back", "artifact", "fold.Artifacts", "the disk"}
+	needs := []string{
+		"fold rows", "fold log", "fold revert", "fold put-back", "artifact", "one node's rows", "the disk",
+	}
 	hintsForDisk := func(s runtime.Status) (hints []string, findings int) {
 		for _, c := range s.Conditions(now) {
 			for _, f := range c.Findings {

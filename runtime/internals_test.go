@@ -1,4 +1,4 @@
-package fold
+package runtime
 
 import (
 	"context"
@@ -134,7 +134,7 @@ func TestHooksOf(t *testing.T) {
 
 func TestWhichEventsChangeARow(t *testing.T) {
 	for policy, drops := range map[foldv1.OnAgeOut]bool{foldv1.OnAgeOut_ON_AGE_OUT_KEEP: false, foldv1.OnAgeOut_ON_AGE_OUT_DROP: true} {
-		tb := &table{codec: codec{Table: &rowcodec.Table{Schema: &schema.Table{OnAgeOut: policy}}}}
+		tb := &table{Table: &rowcodec.Table{Schema: &schema.Table{OnAgeOut: policy}}}
 		for op, want := range map[Op]bool{0: false, OpPut: true, OpDelete: true, OpPurge: true, OpAgedOut: drops} {
 			if got := tb.changesRow(op); got != want {
 				t.Errorf("%v under %v: got %v", op, policy, got)

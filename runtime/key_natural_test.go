@@ -1,4 +1,4 @@
-package fold_test
+package runtime_test
 
 import (
 	"errors"
@@ -13,7 +13,7 @@ import (
 	naturalv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1"
 	nt "github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 )
 
 func TestNaturalKeysReadAsWritten(t *testing.T) {

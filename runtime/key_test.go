@@ -1,4 +1,4 @@
-package fold
+package runtime
 
 import (
 	"errors"

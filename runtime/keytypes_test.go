@@ -1,4 +1,4 @@
-package fold
+package runtime
 
 import (
 	"cmp"
@@ -131,7 +131,7 @@ func TestKeyFields(t *testing.T) {
 }
 
 func TestRequireKeyFields(t *testing.T) {
-	m := &descriptorpb.FieldDescriptorProto{Name: proto.String(""), Options: &descriptorpb.FieldOptions{Packed: proto.Bool(false)}}
+	m := &descriptorpb.FieldDescriptorProto{Name: new(""), Options: &descriptorpb.FieldOptions{Packed: new(false)}}
 	if err := requireKeyFields(m, "name", "options.packed"); err != nil {
 		t.Error(err)
 	}
@@ -158,9 +158,9 @@ func TestSetKeyField(t *testing.T) {
 		}
 	}
 	want := &descriptorpb.FieldDescriptorProto{
-		Name: proto.String("n"), Number: proto.Int32(3), Type: descriptorpb.FieldDescriptorProto_TYPE_BOOL.Enum(),
+		Name: new("n"), Number: proto.Int32(3), Type: descriptorpb.FieldDescriptorProto_TYPE_BOOL.Enum(),
 		Options: &descriptorpb.FieldOptions{
-			Deprecated: proto.Bool(true),
+			Deprecated: new(true),
 			Features:   &descriptorpb.FeatureSet{FieldPresence: descriptorpb.FeatureSet_IMPLICIT.Enum()},
 		},
 	}

@@ -1,4 +1,4 @@
-package fold
+package runtime
 
 import (
 	"cmp"
@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/owners"
+	"github.com/typedfold/fold/internal/fold/sessions"
 	"github.com/typedfold/fold/internal/follow/condition"
 	"github.com/typedfold/fold/internal/follow/core"
 	"github.com/typedfold/fold/internal/follow/follower"
@@ -69,7 +69,7 @@ func (f *Fold) whileFollowing(ctx context.Context) (_ context.Context, release f
 
 // candidate is one call of Campaign, Lead, Elect or Lock.
 type candidate struct {
-	owners.Candidate
+	sessions.Candidate
 	f *Fold
 }
 
@@ -86,9 +86,9 @@ func (f *Fold) newCandidate(name string, ttl time.Duration) *candidate {
 // unlistedCandidate returns a candidate that has no Role, so that neither the status nor the metrics show it.
 func (f *Fold) unlistedCandidate(name string, ttl time.Duration) *candidate {
 	c := &candidate{f: f}
-	c.Candidate = owners.Candidate{
+	c.Candidate = sessions.Candidate{
 		Name: name, TTL: ttl, Cursor: func() uint64 { return f.follower.Status().Cursor.Revision() },
-		Applied: c.applied, Tasks: core.Tasks(f), Log: f.sink.log,
+		Unapplied: c.unapplied, Applied: c.applied, Tasks: core.Tasks(f), Log: f.sink.log,
 	}
 	return c
 }
@@ -127,8 +127,22 @@ func (c *candidate) campaign(ctx context.Context) (_ *elect.Term, err error) {
 	return t, nil
 }
 
+// ordinaryLag is how far a node may be behind when it claims a lock. If it had to apply the last holder's writes first,
+// that holder's node would win every race.
+const ordinaryLag = 500 * time.Millisecond
+
+func (c *candidate) unapplied() uint64 {
+	if s := c.f.follower.Status(); !s.BehindSince.IsZero() && time.Since(s.BehindSince) > ordinaryLag {
+		return s.Head
+	}
+	return 0
+}
+
 // applied waits until the fold has applied a revision, and the node may lead.
 func (c *candidate) applied(ctx context.Context, revision uint64) error {
+	if c.f.follower.Status().Settled < revision {
+		defer c.f.follower.SkipWindows(ctx)()
+	}
 	err := c.f.follower.WaitFor(ctx, revision, func(s *follower.Status) (bool, error) {
 		return s.Settled >= revision && !s.LogChanged() && c.f.Barred(condition.Lead) == nil, nil
 	})
@@ -155,7 +169,7 @@ func (c *candidate) winAndCatchUp(ctx context.Context) (*elect.Term, error) {
 			c.Role.WorkFailed(fmt.Errorf("catch up before the work: %w", err))
 		}
 		t.Resign()
-		if ctx.Err() != nil || owners.Permanent(err) || c.Tries() {
+		if ctx.Err() != nil || sessions.Permanent(err) || c.Tries() {
 			return nil, cmp.Or(context.Cause(ctx), err)
 		}
 		c.Role.Unfit(err)
@@ -166,7 +180,7 @@ func (c *candidate) winAndCatchUp(ctx context.Context) (*elect.Term, error) {
 
 // catchUp waits until the fold has applied all that was written before the term.
 func (c *candidate) catchUp(t *elect.Term) (err error) {
-	ctx, cancel := context.WithTimeout(t.Context(), owners.CatchUpTimeout)
+	ctx, cancel := context.WithTimeout(t.Context(), sessions.CatchUpTimeout)
 	defer cancel()
 	go c.cancelIfUnfit(ctx, t)
 	if c.Name == "" {
@@ -270,7 +284,7 @@ func (f *Fold) Lead(ctx context.Context, ttl time.Duration, work func(context.Co
 // Elect returns an *UnsupportedError if the leader's work reconciles a table under a scope that has none of this
 // node's rows. Each scope needs a name of its own.
 func (f *Fold) Elect(ctx context.Context, name string, ttl time.Duration, work func(context.Context) error) error {
-	if err := owners.CheckName(name); err != nil {
+	if err := sessions.CheckName(name); err != nil {
 		return fmt.Errorf("election of bucket %q: %w", f.bucket, err)
 	}
 	return f.lead(ctx, name, ttl, func(t *elect.Term) error { return work(t.Context()) })
@@ -376,7 +390,7 @@ func (l *leader) stepDownIfUnfit(t *elect.Term) {
 
 // leaders has a fold's running calls of Lead, Elect, Lock and Reconcile.
 type leaders struct {
-	locks owners.Locks
+	locks sessions.Locks
 
 	mu      sync.Mutex
 	running map[*leader]bool

@@ -1,4 +1,4 @@
-package fold
+package runtime
 
 import (
 	"context"
@@ -6,10 +6,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/typedfold/fold/internal/fold/owners"
+	"github.com/typedfold/fold/internal/fold/sessions"
 )
 
-// inScopedTerm is the key under which the context of a term has its candidate's *owners.Scopes.
+// inScopedTerm is the key under which the context of a term has its candidate's *sessions.Scopes.
 type inScopedTerm struct{ f *Fold }
 
 // compareScopes has the candidate fail if the leader reconciles only rows that this node lacks. Neither would then
@@ -19,14 +19,14 @@ func (c *candidate) compareScopes(ctx context.Context) context.Context {
 	if c.Name == "" || len(partial) == 0 || namesScope(c.Name, partial) {
 		return ctx
 	}
-	c.Scopes = &owners.Scopes{Check: c.checkLeadersScope}
+	c.Scopes = &sessions.Scopes{Check: c.checkLeadersScope}
 	return context.WithValue(ctx, inScopedTerm{c.f}, c.Scopes)
 }
 
 func (c *candidate) checkLeadersScope(leader []string) error {
 	for _, t := range c.f.sink.tables {
 		own, others := c.f.partOf(t), prefixesOf(t, leader)
-		if !owners.AreDisjoint(own, others) {
+		if !sessions.AreDisjoint(own, others) {
 			continue
 		}
 		return &UnsupportedError{
@@ -47,7 +47,7 @@ func scopedElectionHint(name, prefix string) string {
 
 // noteReconcile tells the other candidates if a leader's work, whose context is ctx, reconciles a part of a table.
 func (f *Fold) noteReconcile(ctx context.Context, t *table) {
-	if scopes, ok := ctx.Value(inScopedTerm{f}).(*owners.Scopes); ok {
+	if scopes, ok := ctx.Value(inScopedTerm{f}).(*sessions.Scopes); ok {
 		scopes.Reconciles(f.partOf(t))
 	}
 }

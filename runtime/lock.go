@@ -1,4 +1,4 @@
-package fold
+package runtime
 
 import (
 	"cmp"
@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/owners"
+	"github.com/typedfold/fold/internal/fold/sessions"
 	"github.com/typedfold/fold/internal/kv/elect"
 )
 
@@ -21,6 +21,9 @@ var ErrLockLost = errors.New("the lock was lost")
 // The context of work ends if the lock is lost, as when no heartbeat has succeeded for ttl. The error then matches
 // [ErrLockLost], even if work returns nil. The context also ends with ctx, and when the fold stops or is closed. The
 // lock then stays held until work has returned, within the limits that [Fold.Lead] describes.
+//
+// A dead holder's lock is free after its TTL, even for calls whose deadlines are shorter. A call that gives up while it
+// claims the lock takes up to two more seconds, so that it leaves nothing locked.
 //
 // Lock waits through outages, and otherwise fails as [Fold.Campaign] does. It does not fence, so make the writes of
 // work conditional. A call with the context of work for the same name fails, since it would wait for itself.
@@ -44,7 +47,7 @@ type inLock struct {
 func (f *Fold) lock(
 	ctx context.Context, name string, ttl time.Duration, try bool, work func(context.Context) error,
 ) error {
-	if err := owners.CheckName(name); err != nil {
+	if err := sessions.CheckName(name); err != nil {
 		return fmt.Errorf("lock of bucket %q: %w", f.bucket, err)
 	}
 	c := f.unlistedCandidate(name, ttl)

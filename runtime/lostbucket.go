@@ -1,11 +1,11 @@
-package fold
+package runtime
 
 import (
 	"context"
 	"fmt"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/plan"
+	"github.com/typedfold/fold/internal/fold/write/plan"
 	"github.com/typedfold/fold/internal/kv/bucket"
 	"github.com/typedfold/fold/internal/store/capability"
 	"github.com/typedfold/fold/internal/sys/shell"
@@ -17,7 +17,7 @@ import (
 // row or have an older one, and a recovery would keep the result.
 //
 // A fold takes a moment to notice a loss. Until then, the bucket is asked only if there is a sign of one. For a create,
-// keptwrite.go finds that sign before the row can be stored. lostorigin.go does the same for the origin of a mirror.
+// package gate finds that sign before the row can be stored. lostorigin.go does the same for the origin of a mirror.
 
 // checkRead checks a read of a key that has found the version last. own is the result of ownRow from before the read.
 func (w *writer) checkRead(ctx context.Context, key string, own store.Record, last kv.Version) error {
@@ -63,9 +63,6 @@ func (w *writer) lastingRow(ctx context.Context, key string) store.Record {
 	}
 	return own
 }
-
-// checkKeptRows checks a write that depends on a kept row, after viewKept has found that only the bucket counts.
-func (w *writer) checkKeptRows(ctx context.Context) error { return w.checkNotLost(ctx, hasKeptRows) }
 
 // checkCreate checks a create. One of a row that the fold lacks needs no request, since many wait during an outage.
 func (w *writer) checkCreate(ctx context.Context, key string) error {

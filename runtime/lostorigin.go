@@ -1,4 +1,4 @@
-package fold
+package runtime
 
 import (
 	"cmp"
@@ -7,12 +7,12 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/gate"
-	"github.com/typedfold/fold/internal/fold/plan"
+	"github.com/typedfold/fold/internal/fold/write/gate"
+	"github.com/typedfold/fold/internal/fold/write/plan"
 	"github.com/typedfold/fold/internal/follow/core"
 	"github.com/typedfold/fold/internal/kv/bucket"
 	"github.com/typedfold/fold/internal/kv/bulk"
-	"github.com/typedfold/fold/internal/kv/parting"
+	"github.com/typedfold/fold/internal/kv/diverge"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -62,7 +62,7 @@ func (f *Fold) checkOrigin(ctx context.Context, own store.Record) error {
 	}
 
 	// Only a comparison finds a loss that the origin's later writes have covered up. It also updates the status.
-	loss := parting.OriginLoss(info, copied)
+	loss := diverge.OriginLoss(info, copied)
 	if tracker := core.Parting(f); tracker.State() != nil && !info.Mirror {
 		within, cancel := context.WithTimeout(ctx, comparisonWait)
 		defer cancel()
@@ -106,7 +106,7 @@ func checkCreatesAtOrigin(ctx context.Context, ops []gate.Op, writerOf func(i in
 	var last kv.Entry
 	origin, err := bulk.OriginOf(ctx, f.source)
 	if err == nil {
-		last, err = lastMessage(ctx, origin, ops[index].Key)
+		last, err = bucket.LastMessage(ctx, origin, ops[index].Key)
 	}
 	switch {
 	case err != nil:

@@ -1,10 +1,11 @@
-package fold
+package runtime
 
 import (
 	"context"
 	"sync/atomic"
 
 	"github.com/typedfold/fold/internal/row/migrate"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -44,6 +45,27 @@ func (l *lostRows) weigh(ctx context.Context, lost uint64) (accepted uint64, too
 	described := migrate.Table{Codec: l.t.Table, Owns: l.t.owns}
 	accepted, tooMany, _ = migrate.WeighLost(ctx, l.t.store, described, lost) // the fold reports a store that fails
 	return accepted, tooMany
+}
+
+func (l *lostRows) Schema() (name, record string) {
+	s := l.t.Schema
+	return string(s.Message), s.Record() + s.FieldRecord()
+}
+
+func (l *lostRows) Conflict(ctx context.Context, peer string) string {
+	if peer == "" || l.t.allowsRejected {
+		return ""
+	}
+	if change, ok := migrate.ConflictWithPeer(ctx, l.t.store, l.t.Table, peer); ok {
+		return change.Change.String()
+	}
+	return ""
+}
+
+func (l *lostRows) Counts(key string) bool {
+	stored, _ := layout.Rejection(l.t.store, key) // the fold reports a store that fails
+	why, err := parseRejection(stored)
+	return err == nil && why.Code != Hook
 }
 
 func (l *lostRows) WouldBar(ctx context.Context, lost uint64) bool {

@@ -1,5 +1,5 @@
 //go:build !race
 
-package fold_test
+package runtime_test
 
 const poolSlack = 0

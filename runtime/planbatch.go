@@ -1,11 +1,12 @@
-package fold
+package runtime
 
 import (
 	"context"
 	"errors"
 	"fmt"
 
-	"github.com/typedfold/fold/internal/fold/plan"
+	"github.com/typedfold/fold/internal/fold/write/gate"
+	"github.com/typedfold/fold/internal/fold/write/plan"
 )
 
 var errNilPlan = errors.New("ApplyIn was given no plan; check the error of Plan")
@@ -67,7 +68,7 @@ func (w *writer) applyIn(b *Batch, p *plan.Plan, log logMark, opts []ApplyOption
 
 // checkBatchedPlan returns an error if a plan that was made in log is out of date in a way that no condition detects.
 func (w *writer) checkBatchedPlan(ctx context.Context, b *Batch, p *plan.Plan, log logMark) error {
-	if !b.isFor(w.bucket) { // the plan is empty, or Batch.add would have refused it
+	if !gate.SameBucket(w.bucket, b.bucket) { // the plan is empty, or Batch.add would have refused it
 		return fmt.Errorf("apply %s: %w", w.name(), errBatchBucket)
 	}
 

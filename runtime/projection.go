@@ -1,4 +1,4 @@
-package fold
+package runtime
 
 import (
 	"cmp"
@@ -80,7 +80,7 @@ func ForHooks(hooks TableOption) (TableConfig, proto.Message) {
 		return TableConfig{}, nil
 	}
 
-	d := &desc{keyFuncs: keyFuncs{types: raw.types}}
+	d := &desc{types: raw.types}
 	return TableConfig{d: d, opts: []TableOption{hooks}, byTypes: true}, raw.types.value
 }
 
@@ -270,7 +270,7 @@ func (b *ProjectionBuilder) followerConfig(f *Fold, source kv.Watcher, lock appl
 
 func (b *ProjectionBuilder) rebuilder(f *Fold) *projection.Rebuilder {
 	r := &projection.Rebuilder{
-		Source: projection.Source{Log: b.log, PolledTail: new(atomic.Uint64)}, Version: b.o.Version, Tables: b.tableNames(), Options: b.o.Repair, Logger: f.sink.log,
+		Log: b.log, PolledTail: new(atomic.Uint64), Version: b.o.Version, Tables: b.tableNames(), Options: b.o.Repair, Logger: f.sink.log,
 		Fits: f.sink.fits, Release: b.release,
 		Project: func(ctx context.Context, s store.Store, from projection.Source, applied func(uint64)) error {
 			return b.projectAside(ctx, f, s, from, applied)

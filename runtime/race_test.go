@@ -1,6 +1,6 @@
 //go:build race
 
-package fold_test
+package runtime_test
 
 // poolSlack: under the race detector sync.Pool drops some of what it is given.
 const poolSlack = 2

@@ -1,4 +1,4 @@
-package fold
+package runtime
 
 import (
 	"context"
@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/typedfold/fold/internal/fold/gate"
+	"github.com/typedfold/fold/internal/fold/write/gate"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )

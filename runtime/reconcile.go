@@ -1,4 +1,4 @@
-package fold
+package runtime
 
 import (
 	"cmp"
@@ -12,12 +12,13 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/typedfold/fold/internal/fold/gate"
-	"github.com/typedfold/fold/internal/fold/plan"
 	"github.com/typedfold/fold/internal/fold/reconcile"
+	"github.com/typedfold/fold/internal/fold/write/gate"
+	"github.com/typedfold/fold/internal/fold/write/plan"
 	"github.com/typedfold/fold/internal/follow/condition"
 	"github.com/typedfold/fold/internal/follow/follower"
 	"github.com/typedfold/fold/internal/row/secret"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
@@ -230,7 +231,7 @@ func (r *reconciler) listKeys(ctx context.Context, q *reconcile.Queue) error {
 		if err != nil {
 			return err
 		}
-		q.List(key)
+		q.List(key, time.Since(row.time) <= layout.RemovalsLast)
 	}
 	return r.listUnserved(ctx, q)
 }
@@ -244,7 +245,7 @@ func (r *reconciler) work(ctx context.Context, job reconcile.Job) reconcile.Resu
 	key := r.t.newKey()
 	row, revision, err := r.readRow(ctx, job.Key, key)
 	if err != nil {
-		return reconcile.Result{Outcome: reconcile.Outcome{Failed: true}, Error: fmt.Sprintf("read the row: %v", err)}
+		return reconcile.Result{Failed: true, Error: fmt.Sprintf("read the row: %v", err)}
 	}
 	seen := r.digest(row)
 	if seen != reconcile.Unknown && !job.Needs(seen) {

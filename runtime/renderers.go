@@ -1,4 +1,4 @@
-package fold
+package runtime
 
 import (
 	"context"
@@ -12,7 +12,7 @@ import (
 	"github.com/typedfold/fold/internal/kv/settle"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/sys/backoff"
-	"github.com/typedfold/fold/internal/sys/owner"
+	"github.com/typedfold/fold/internal/sys/fileowner"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -84,7 +84,7 @@ func (s *renderers) add(ctx context.Context, r *renderer) {
 			return
 		}
 		if s.path != "" {
-			_ = owner.WriteFile(s.path, []byte("1\n"))
+			_ = fileowner.WriteFile(s.path, []byte("1\n"))
 		}
 		s.awaited = false
 	})

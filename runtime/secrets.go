@@ -1,4 +1,4 @@
-package fold
+package runtime
 
 import (
 	"context"
@@ -10,9 +10,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/typedfold/fold/internal/fold/plan"
 	"github.com/typedfold/fold/internal/fold/projection"
 	"github.com/typedfold/fold/internal/fold/reconcile"
+	"github.com/typedfold/fold/internal/fold/write/plan"
 	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/internal/row/secret"
 	"github.com/typedfold/fold/internal/store/layout"

@@ -1,4 +1,4 @@
-package fold
+package runtime
 
 import (
 	"context"
@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
-	"github.com/typedfold/fold/internal/fold/owners"
+	"github.com/typedfold/fold/internal/fold/sessions"
 	"github.com/typedfold/fold/internal/follow/condition"
 	"github.com/typedfold/fold/internal/follow/core"
 	"github.com/typedfold/fold/internal/follow/follower"
@@ -24,15 +24,16 @@ import (
 
 var (
 	// ErrSessionClosed is returned by a write in a [Session] that was closed. Nothing was written.
-	ErrSessionClosed = owners.ErrClosed
+	ErrSessionClosed = sessions.ErrClosed
 	// ErrSessionNotHeld matches the cause of [Session.Context] while the session may be lost. It also matches the error of a
 	// write that was not sent because the session has had no heartbeat yet.
-	ErrSessionNotHeld = owners.ErrNotHeld
-	// ErrTaken matches the error of a session's Create if another session owns the row. That error wraps an *ExistsError.
-	ErrTaken = owners.ErrTaken
+	ErrSessionNotHeld = sessions.ErrNotHeld
+	// ErrTaken matches the error of a session's Create if another session owns the row, and of Hold if the row
+	// exists. That error wraps an *ExistsError.
+	ErrTaken = sessions.ErrTaken
 	// ErrNoOwner matches the error of a write that leaves a row's owner field empty, although it has the context of a
 	// session's running function, or replaces a row of one of the node's sessions. Nothing was written.
-	ErrNoOwner = owners.ErrNoOwner
+	ErrNoOwner = sessions.ErrNoOwner
 )
 
 // Session owns rows for as long as its process lives. It is safe for concurrent use.
@@ -61,7 +62,7 @@ var (
 // read and no write, so it works in a full bucket, unless the node writes through a mirror or the batch changes
 // another row.
 type Session struct {
-	s *owners.Session
+	s *sessions.Session
 	f *Fold
 	// forget keeps the fold from closing it again.
 	forget func()
@@ -83,7 +84,7 @@ type Session struct {
 // StartSession returns an *UnsupportedError if no table has an owner, and a *StoppedError if the fold has stopped. The other
 // refusals of [Fold.OpenSession] are in the log, in Status.Side and in the cause of Session.Context, and the session keeps trying.
 func (f *Fold) StartSession(ttl time.Duration, register func(context.Context, *Session) error) (*Session, error) {
-	s, err := f.newSession(ttl, register, func(s *owners.Session) error {
+	s, err := f.newSession(ttl, register, func(s *sessions.Session) error {
 		s.Start()
 		return nil
 	})
@@ -108,7 +109,7 @@ func (f *Fold) StartSession(ttl time.Duration, register func(context.Context, *S
 //
 // It is for advanced use. Prefer StartSession, which also starts while NATS is down.
 func (f *Fold) OpenSession(ctx context.Context, ttl time.Duration, restore func(context.Context, *Session) error) (*Session, error) {
-	s, err := f.newSession(ttl, restore, func(s *owners.Session) error {
+	s, err := f.newSession(ttl, restore, func(s *sessions.Session) error {
 		ctx, release := f.whileFollowing(ctx)
 		defer release()
 		return s.Open(ctx)
@@ -137,13 +138,13 @@ func (f *Fold) checkCanOwn() error {
 }
 
 // newSession returns a session that begin has opened or started, and that closes with the fold.
-func (f *Fold) newSession(ttl time.Duration, register func(context.Context, *Session) error, begin func(*owners.Session) error) (_ *Session, err error) {
+func (f *Fold) newSession(ttl time.Duration, register func(context.Context, *Session) error, begin func(*sessions.Session) error) (_ *Session, err error) {
 	if err := f.checkCanOwn(); err != nil {
 		return nil, err
 	}
 	s, ready := &Session{f: f}, make(chan struct{})
 	defer close(ready)
-	if s.s, err = owners.NewSession(f.owned, ttl, s.registerWith(register, ready)); err != nil {
+	if s.s, err = sessions.NewSession(f.owned, ttl, s.registerWith(register, ready)); err != nil {
 		return nil, err
 	}
 	if err := begin(s.s); err != nil {
@@ -228,8 +229,8 @@ func (s *Session) Close(ctx context.Context) error {
 func (s *Session) applyWriter(o *writerOptions) { o.session = s }
 
 // coordinator returns the fold's bucket if it supports sessions and elections.
-func (f *Fold) coordinator(op string) (owners.Bucket, error) {
-	b, ok := f.source.(owners.Bucket)
+func (f *Fold) coordinator(op string) (sessions.Bucket, error) {
+	b, ok := f.source.(sessions.Bucket)
 	if !ok {
 		return nil, &UnsupportedError{
 			Op: op, Setting: "kv.Coordinator", Detail: "the node does not follow a bucket that can have heartbeats",
@@ -252,7 +253,7 @@ func (f *Fold) ownedTables() (all []*codec) {
 // findOwned sets f.owned if a table has an owner.
 func (f *Fold) findOwned() error {
 	tables := f.ownedTables()
-	b, ok := f.source.(owners.Bucket)
+	b, ok := f.source.(sessions.Bucket)
 	if !ok || len(tables) == 0 {
 		return nil
 	}
@@ -266,7 +267,7 @@ func (f *Fold) findOwned() error {
 	}
 	slices.Sort(names)
 	id, fence := sha256.Sum256([]byte(strings.Join(names, "\n"))), new(fencing)
-	f.owned = &owners.Tables{
+	f.owned = &sessions.Tables{
 		Bucket: b, Scope: scope, ID: fmt.Sprintf("%x", id[:6]), Log: f.sink.log,
 		Tasks: core.Tasks(f), Roles: &f.roles, Local: localRows{f},
 		OwnerOf: func(u *kv.Update) string { return ownerOf(tables, u) },
@@ -275,6 +276,7 @@ func (f *Fold) findOwned() error {
 			return fence.delete(ctx, b, key, o)
 		},
 	}
+	f.sink.owned = f.owned
 	return nil
 }
 
@@ -309,7 +311,7 @@ func (f *Fold) reportLogChanges(e *follower.Events) {
 // startCleaner offers this node as a cleaner of dead sessions' rows, if a table has an owner.
 func (f *Fold) startCleaner() {
 	if f.owned != nil {
-		_ = f.OnClose(owners.Clean(f.owned)) // nobody can have closed the fold yet
+		_ = f.OnClose(sessions.Clean(f.owned)) // nobody can have closed the fold yet
 	}
 }
 
@@ -404,15 +406,7 @@ func (w *writer) checkOwner(ctx context.Context, op kv.BatchOp) error {
 	return f.owned.CheckOwner(ctx, op)
 }
 
-// inSession returns op with the writer's session, if it has one.
-func (w *writer) inSession(op kv.BatchOp) owners.Op {
-	if s := w.session(); s != nil {
-		return owners.Op{BatchOp: op, Session: s.s}
-	}
-	return owners.Op{BatchOp: op}
-}
-
-// localRows implements owners.Local.
+// localRows implements sessions.Local.
 type localRows struct{ f *Fold }
 
 func (l localRows) Cursor(lag time.Duration) (revision uint64, current bool) {

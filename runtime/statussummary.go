@@ -1,10 +1,10 @@
-package fold
+package runtime
 
 import (
 	"fmt"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/owners"
+	"github.com/typedfold/fold/internal/fold/sessions"
 	"github.com/typedfold/fold/internal/follow/condition"
 )
 
@@ -17,9 +17,9 @@ func (e ElectionStatus) Summary() string {
 		leader = "another node leads"
 	}
 	switch e.Role {
-	case owners.Leader:
+	case sessions.Leader:
 		return "this node leads"
-	case owners.Unfit:
+	case sessions.Unfit:
 		return leader + "; this node can't campaign: " + firstLine(e.Reason)
 	}
 	return leader + "; this node stands by"

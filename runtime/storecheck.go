@@ -1,4 +1,4 @@
-package fold
+package runtime
 
 import (
 	"cmp"
@@ -7,7 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
-	"runtime"
+	goruntime "runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -144,14 +144,13 @@ func migrationTables(tables []*table) (all []migrate.Table) {
 
 // nameOfOwn returns the name of a validator whose rules are Go code, and otherwise "".
 func nameOfOwn(v Validator) string {
-	name := fmt.Sprintf("%T", v)
-	if v == nil || name == "*foldvalidate.Validator" { // that package imports this one
+	if known, ok := v.(interface{ HasOnlySchemaRules(any) bool }); v == nil || (ok && known.HasOnlySchemaRules(v)) {
 		return ""
 	}
 	if f := reflect.ValueOf(v); f.Kind() == reflect.Func {
-		return runtime.FuncForPC(f.Pointer()).Name()
+		return goruntime.FuncForPC(f.Pointer()).Name()
 	}
-	return name
+	return fmt.Sprintf("%T", v)
 }
 
 // storeLabels records bucket and scope in the store of a WatchApplied: no node restores from an artifact without them.

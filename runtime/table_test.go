@@ -1,4 +1,4 @@
-package fold_test
+package runtime_test
 
 import (
 	"strings"
@@ -10,7 +10,7 @@ import (
 	judgev1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/judge/v1"
 	jd "github.com/typedfold/fold/internal/testkit/foldtest/gen/judge/v1/judgev1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 )
 
 // A table of decimal numbers lists in the text order of its keys, and refuses ranges.

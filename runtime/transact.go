@@ -1,13 +1,14 @@
-package fold
+package runtime
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/gate"
+	"github.com/typedfold/fold/internal/fold/write/gate"
 	"github.com/typedfold/fold/internal/kv/bucket"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -52,16 +53,19 @@ func Transact(ctx context.Context, b Bucket, f func(context.Context, *Batch) err
 		return fmt.Errorf("transact: %w", err)
 	}
 
+	patient, giveUp := context.WithCancel(ctx)
+	defer giveUp()
+	defer time.AfterFunc(transactPatience, giveUp).Stop()
 	turns := bucket.NewTurnSet()
 	defer turns.Leave()
 	began := time.Now()
 	tx := new(transaction)
 	for lost := 0; ; lost++ {
-		tx = &transaction{turns: turns, batch: NewBatch(b), isRepeated: lost > 0, early: tx.reread}
+		tx = &transaction{turns: turns, patient: patient, batch: NewBatch(b), lost: lost, early: tx.reread}
 		tx.batch.tx = tx
 		err := tx.attempt(ctx, f)
 		if err == errStale {
-			if err = tx.prepareRepeat(ctx, lost, time.Since(began)); err == nil {
+			if err = tx.prepareRepeat(ctx); err == nil {
 				continue
 			}
 		}
@@ -81,8 +85,10 @@ func Transact(ctx context.Context, b Bucket, f func(context.Context, *Batch) err
 type transaction struct {
 	batch *Batch
 	// turns is shared by all attempts. A retry holds the turns of all rows that the previous attempt has read.
-	turns      *bucket.TurnSet
-	isRepeated bool
+	turns *bucket.TurnSet
+	// patient ends when the call may wait no longer for a turn. lost counts the earlier attempts.
+	patient context.Context
+	lost    int
 
 	// reads has the rows of GetIn, in order, and byKey the same by their NATS keys.
 	reads []*txRead
@@ -188,45 +194,66 @@ func conflictingKey(err error) string {
 func (tx *transaction) takeTurns(ctx context.Context) error {
 	var keys []string
 	for _, r := range tx.reads {
-		if r.isBound || tx.isRepeated {
+		if r.isBound || tx.lost > 0 {
 			keys = append(keys, r.key)
 		}
 	}
-	used, err := tx.turns.Take(ctx, keys)
+	used, err := tx.take(ctx, keys, tx.lost)
 	if err != nil {
-		return errOfTurns(err)
+		return err
 	}
 	return tx.readAgain(ctx, used)
 }
 
-func errOfTurns(err error) error {
-	return fmt.Errorf("transact: wait for the other callers of a row: %w", classified(err))
+// take is bucket.TurnSet.Take for a call that has lost some races.
+func (tx *transaction) take(ctx context.Context, keys []string, lost int) (used []string, err error) {
+	used, err = tx.turns.Take(tx.patient, keys)
+	switch {
+	case err == nil:
+		return used, nil
+	case ctx.Err() != nil, tx.patient.Err() == nil:
+	case lost > 0:
+		return nil, &lostRacesError{races: lost, key: cmp.Or(tx.changed, keys[0])}
+	default:
+		err = context.DeadlineExceeded
+	}
+	return nil, fmt.Errorf("transact: wait for the other callers of a row: %w", classified(err))
 }
 
-// prepareRepeat returns nil once the function may be called again. lost counts the earlier attempts.
-func (tx *transaction) prepareRepeat(ctx context.Context, lost int, took time.Duration) error {
+// prepareRepeat returns nil once the function may be called again.
+func (tx *transaction) prepareRepeat(ctx context.Context) error {
 	err := ctx.Err()
 	switch changed := tx.byKey[tx.changed]; {
 	case err != nil, tx.reread != nil: // the rival is a caller that this one has just waited for
 	case changed.isLikely: // there may be no rival
 		changed.w.noteMiss()
 	default:
-		err = bucket.Pause(ctx, lost)
+		tx.turns.Lost(tx.changed)
+		err = bucket.Pause(ctx, tx.lost)
 	}
-	if err != nil || took > transactPatience {
-		return &lostRacesError{races: lost + 1, key: tx.changed, cause: err}
+	if err != nil || tx.patient.Err() != nil {
+		return &lostRacesError{races: tx.lost + 1, key: tx.changed, cause: cmp.Or(err, ctx.Err())}
 	}
 
 	keys := make([]string, len(tx.reads))
 	for i, r := range tx.reads {
 		keys[i] = r.key
 	}
-	used, err := tx.turns.Take(ctx, keys)
+	used, err := tx.take(ctx, keys, tx.lost+1)
 	if err != nil {
-		return errOfTurns(err)
+		return err
 	}
 	for _, key := range used {
 		delete(tx.reread, key)
+	}
+
+	// The next attempt probably reads the same rows, and would wait for each in turn. It also reports a failed read.
+	unread := slices.DeleteFunc(keys, func(key string) bool { return tx.reread[key] != nil })
+	if len(unread) < 2 {
+		return nil
+	}
+	if again, err := tx.readAll(ctx, unread); err == nil {
+		tx.passOn(again)
 	}
 	return nil
 }

@@ -1,4 +1,4 @@
-package fold
+package runtime
 
 import (
 	"cmp"
@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/typedfold/fold/internal/fold/gate"
+	"github.com/typedfold/fold/internal/fold/write/gate"
 	"github.com/typedfold/fold/internal/kv/bucket"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
@@ -19,8 +19,8 @@ import (
 // This file has the reads of a transaction. Each becomes the condition of its key's write, or else a check of the
 // batch.
 
-// transactionReads limits the concurrent reads with which a transaction confirms its rows.
-const transactionReads = 16
+// transactionReads limits the concurrent reads of a transaction.
+const transactionReads = 64
 
 // txRead is what a transaction has read at a key.
 type txRead struct {
@@ -33,7 +33,7 @@ type txRead struct {
 	// isLikely is true if last is the fold's row instead.
 	isLikely bool
 	// kept is nil unless the bucket has evicted the row.
-	kept *keptRow
+	kept *gate.KeptRow
 	// own and wasBehind describe the fold after a read that has found no message.
 	own       kv.Version
 	wasBehind bool
@@ -67,7 +67,7 @@ func (w *writer) beginRead(ctx context.Context, key string) (*txRead, error) {
 func (w *writer) readForTransaction(ctx context.Context, key string) (_ *txRead, err error) {
 	r := &txRead{w: w, key: key, log: w.bucketLog()}
 	began, own := time.Now(), w.ownRow(key) // read first, so that a healthy bucket has nothing older
-	if r.last, err = lastMessage(ctx, w.bucket, key); err != nil {
+	if r.last, err = bucket.LastMessage(ctx, w.bucket, key); err != nil {
 		return nil, err
 	}
 	r.during = bucket.Since(began)
@@ -75,7 +75,7 @@ func (w *writer) readForTransaction(ctx context.Context, key string) (_ *txRead,
 		return r, err
 	}
 
-	if r.kept, err = w.findKept(ctx, key, r.last.Version, began); r.kept != nil {
+	if r.kept, err = gate.FindKept(ctx, w.keeper(), key, &r.last.Update, began); r.kept != nil {
 		r.own = r.kept.Version
 	} else {
 		r.own = w.ownRow(key).Version
@@ -88,41 +88,48 @@ func (w *writer) readForTransaction(ctx context.Context, key string) (_ *txRead,
 // evicted too, or the bucket may be another one.
 func (r *txRead) mayBeOutdated(ctx context.Context) bool {
 	f := r.w.fold()
-	if f.checkLog(r.log) != nil {
+	if f.checkLog(r.log) != nil || (r.kept != nil && r.kept.IsLate()) {
 		return true
 	}
-	if !bucket.LeavesRow(r.last.Op) || r.w.keptTable() == nil || !hasKeptRows(f) {
+	if !bucket.LeavesRow(r.last.Op) || r.w.keptTable() == nil || !hasKeptRows(f) || !f.o.Scope.Contains(r.key) {
 		return false
 	}
-	isLate := r.kept != nil && r.kept.maxAge > 0 && time.Since(r.kept.read) >= r.kept.maxAge/2
 	hasFallenBehind := !r.wasBehind && mustCatchUp(ctx, f)
-	return isLate || hasFallenBehind || r.w.ownRow(r.key).Version != r.own
+	return hasFallenBehind || r.w.ownRow(r.key).Version != r.own
 }
 
-func (w *writer) getIn(ctx context.Context, b *Batch, k anyKey) (_ proto.Message, exists bool, err error) {
+// rowIn is a Row without its key.
+type rowIn struct {
+	value proto.Message
+	rev   revision
+	// written and expires are in Unix nanoseconds, or 0.
+	written, expires int64
+}
+
+func (w *writer) getIn(ctx context.Context, b *Batch, k anyKey) (row rowIn, exists bool, err error) {
 	defer func() {
 		if err != nil {
 			err = fmt.Errorf("read %s: %w", w.name(), err)
 		}
 	}()
 	if b == nil || b.tx == nil || !b.tx.isRunning {
-		return nil, false, errNoTransaction
+		return row, false, errNoTransaction
 	}
 	c, err := w.codec()
 	if err != nil {
-		return nil, false, err
+		return row, false, err
 	}
-	if !b.isFor(w.bucket) {
-		return nil, false, errBatchBucket
+	if !gate.SameBucket(w.bucket, b.bucket) {
+		return row, false, errBatchBucket
 	}
 	c.respellKey(k)
 	key, err := c.encodeKey(k)
 	if err != nil {
-		return nil, false, err
+		return row, false, err
 	}
 	r, err := b.tx.read(ctx, w, key)
 	if err != nil {
-		return nil, false, err
+		return row, false, err
 	}
 
 	var edit rowEdit
@@ -138,10 +145,31 @@ func (w *writer) getIn(ctx context.Context, b *Batch, k anyKey) (_ proto.Message
 		edit, err = c.beginEdit(ctx, k, written)
 	}
 	if err != nil {
-		return nil, false, err
+		return row, false, err
 	}
 	r.edits, r.sawWrite = append(r.edits, edit), b.tx.writeOf(key) != nil
-	return edit.given, exists, nil
+	if exists {
+		row = w.describe(r, b.tx.writeOf(key))
+	}
+	row.value = edit.given
+	return row, exists, nil
+}
+
+// describe returns the revision and the times of a row that exists. own is the transaction's write of it, or nil.
+func (w *writer) describe(r *txRead, own *gate.Op) (row rowIn) {
+	stored := &r.entry().Update
+	switch {
+	case own == nil:
+		row = rowIn{rev: revision{stored.Version.Seq(), r.log}, written: stored.UnixNano, expires: stored.Deadline()}
+		if v := w.views[w.desc]; v != nil && w.fold() != nil { // it knows the max age
+			row.expires = v.t.deadline(stored.UnixNano, stored.Lifetime())
+		}
+	case own.Lifetime != gate.Given:
+		row.expires = stored.Deadline()
+	case own.Put.TTL > 0:
+		row.expires = time.Now().Add(own.Put.TTL).UnixNano()
+	}
+	return row
 }
 
 // read returns the transaction's first read of a key.
@@ -152,7 +180,7 @@ func (tx *transaction) read(ctx context.Context, w *writer, key string) (r *txRe
 	tx.turns.Join(w.turns, key)
 	if r = tx.early[key]; r == nil {
 		read := w.beginRead
-		if tx.isRepeated {
+		if tx.lost > 0 {
 			read = w.readForTransaction
 		}
 		if r, err = read(ctx, key); err != nil {
@@ -168,7 +196,7 @@ func (tx *transaction) read(ctx context.Context, w *writer, key string) (r *txRe
 
 	b := tx.batch
 	if i, isWritten := b.index[key]; isWritten {
-		if err := r.bind(b.writers[i], &b.gated[i], nil); err != nil {
+		if err := r.bind(b.writers[i], &b.write.Ops[i], nil); err != nil {
 			b.fail(&kv.BatchError{Index: i, Key: key, Err: err})
 		}
 	}
@@ -178,7 +206,7 @@ func (tx *transaction) read(ctx context.Context, w *writer, key string) (r *txRe
 // writeOf returns the batch's operation on a key, or nil.
 func (tx *transaction) writeOf(key string) *gate.Op {
 	if i, ok := tx.batch.index[key]; ok {
-		return &tx.batch.gated[i]
+		return &tx.batch.write.Ops[i]
 	}
 	return nil
 }
@@ -261,16 +289,16 @@ func (tx *transaction) addChecks(ctx context.Context) (deadline time.Time, _ err
 		if r.isBound {
 			continue
 		}
-		b.batch.Checks = append(b.batch.Checks, kv.Check{Key: r.key, At: r.last.Version})
-		if r.kept == nil || r.kept.maxAge == 0 {
+		b.write.Checks = append(b.write.Checks, kv.Check{Key: r.key, At: r.last.Version})
+		if r.kept == nil || r.kept.MaxAge == 0 {
 			continue
 		}
-		if end := r.kept.read.Add(r.kept.maxAge); deadline.IsZero() || end.Before(deadline) {
+		if end := r.kept.Read.Add(r.kept.MaxAge); deadline.IsZero() || end.Before(deadline) {
 			deadline = end
 		}
 	}
 
-	if checker, ok := b.bucket.(kv.Checker); len(b.batch.Checks) > 0 && (!ok || !checker.HasChecks()) {
+	if checker, ok := b.bucket.(kv.Checker); len(b.write.Checks) > 0 && (!ok || !checker.HasChecks()) {
 		detail := fmt.Sprintf("bucket %q (a %T) can't check a row that is only read", b.bucket.Name(), b.bucket)
 		return deadline, &UnsupportedError{Op: "transact", Setting: "kv.Checker", Detail: detail}
 	}
@@ -279,11 +307,7 @@ func (tx *transaction) addChecks(ctx context.Context) (deadline time.Time, _ err
 
 // readAgain reads some keys, and returns errStale if one has changed. The next attempt then begins with those reads.
 func (tx *transaction) readAgain(ctx context.Context, keys []string) error {
-	again := make([]*txRead, len(keys))
-	err := eachRead(ctx, len(keys), func(ctx context.Context, i int) (err error) {
-		again[i], err = tx.byKey[keys[i]].w.readForTransaction(ctx, keys[i])
-		return err
-	})
+	again, err := tx.readAll(ctx, keys)
 	if err != nil {
 		return err
 	}
@@ -292,11 +316,27 @@ func (tx *transaction) readAgain(ctx context.Context, keys []string) error {
 	if changed < 0 {
 		return nil
 	}
-	tx.reread = map[string]*txRead{}
-	for _, r := range again {
+	tx.passOn(again)
+	return tx.stale(keys[changed])
+}
+
+// readAll reads some of the transaction's keys concurrently.
+func (tx *transaction) readAll(ctx context.Context, keys []string) ([]*txRead, error) {
+	again := make([]*txRead, len(keys))
+	return again, eachRead(ctx, len(keys), func(ctx context.Context, i int) (err error) {
+		again[i], err = tx.byKey[keys[i]].w.readForTransaction(ctx, keys[i])
+		return err
+	})
+}
+
+// passOn gives some reads to the next attempt.
+func (tx *transaction) passOn(reads []*txRead) {
+	if tx.reread == nil {
+		tx.reread = map[string]*txRead{}
+	}
+	for _, r := range reads {
 		tx.reread[r.key] = r
 	}
-	return tx.stale(keys[changed])
 }
 
 // confirm returns nil if all rows were as they were read at one moment of the transaction, and otherwise errStale.

@@ -1,4 +1,4 @@
-package fold
+package runtime
 
 import (
 	"slices"
@@ -23,7 +23,7 @@ func (k *tableSink) warnOfMissedDeletes(b *follower.Batch) {
 	checks := 0
 	check := func(at int32) {
 		u := &b.Updates[at]
-		if checks == maxMissedDeleteChecks || !u.Op.Removes() {
+		if checks == maxMissedDeleteChecks || !u.Op.Removes() || u.Reason == ReasonMaxAge {
 			return
 		}
 		if slices.ContainsFunc(k.tables, func(t *table) bool { return mayLackEscapes(t.Schema, u.Key) }) {

@@ -1,4 +1,4 @@
-package fold
+package runtime
 
 import (
 	"github.com/typedfold/fold/internal/follow/follower"

@@ -1,4 +1,4 @@
-package fold
+package runtime
 
 import (
 	"bytes"
@@ -54,7 +54,7 @@ type tableWatch struct {
 
 //go:noinline
 func (v *view) newWatch(opts []WatchOption) *tableWatch {
-	w := &tableWatch{view: v, watchOptions: watchOptions{buffer: DefaultWatchBuffer}}
+	w := &tableWatch{view: v, buffer: DefaultWatchBuffer}
 	for _, opt := range opts {
 		if opt != nil {
 			opt.applyWatch(&w.watchOptions)

@@ -1,4 +1,4 @@
-package fold_test
+package runtime_test
 
 import (
 	"errors"
@@ -12,7 +12,7 @@ import (
 	judgev1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/judge/v1"
 	jd "github.com/typedfold/fold/internal/testkit/foldtest/gen/judge/v1/judgev1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 )
 
 func leaseKey(region string) jd.LeasesKey {
@@ -20,7 +20,7 @@ func leaseKey(region string) jd.LeasesKey {
 }
 
 func lease(note string) *judgev1.Leases {
-	return &judgev1.Leases{Tenant: proto.String("t"), N: 3, Note: note}
+	return &judgev1.Leases{Tenant: new("t"), N: 3, Note: note}
 }
 
 // A row that has some of its key in the key only goes through its writer, the bucket and a fold.
@@ -111,8 +111,8 @@ func TestKeyedWriterRefuses(t *testing.T) {
 		code  runtime.RejectCode
 		field string
 	}{
-		{"another tenant", k, &judgev1.Leases{Tenant: proto.String("u"), N: 3}, runtime.KeyValueMismatch, "tenant"},
-		{"another number", k, &judgev1.Leases{Tenant: proto.String("t"), N: 4}, runtime.KeyValueMismatch, "n"},
+		{"another tenant", k, &judgev1.Leases{Tenant: new("u"), N: 3}, runtime.KeyValueMismatch, "tenant"},
+		{"another number", k, &judgev1.Leases{Tenant: new("t"), N: 4}, runtime.KeyValueMismatch, "n"},
 		{"no tenant", k, &judgev1.Leases{N: 3}, runtime.KeyFieldUnset, "tenant"},
 		{"no message", k, nil, runtime.ValueDecode, ""},
 		{"no such instant", jd.LeasesKey{Tenant: "t", Since: runtime.Time{Nanos: -1}, N: 3}, lease("a"), runtime.KeySegment, "since"},
@@ -124,7 +124,7 @@ func TestKeyedWriterRefuses(t *testing.T) {
 		}
 	}
 	if _, err := w.Mutate(ctx, k, func(*judgev1.Leases, bool) (*judgev1.Leases, error) {
-		return &judgev1.Leases{Tenant: proto.String("u")}, nil
+		return &judgev1.Leases{Tenant: new("u")}, nil
 	}); err == nil {
 		t.Error("Mutate wrote another key's value")
 	}

@@ -176,10 +176,8 @@ func (c caller) may(v Verb, namespace string) bool {
 		return false
 	}
 	for _, ns := range []string{"*", namespace} {
-		for _, have := range c.grant.Namespaces[ns] {
-			if have == v {
-				return true
-			}
+		if slices.Contains(c.grant.Namespaces[ns], v) {
+			return true
 		}
 	}
 	return false

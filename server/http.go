@@ -122,8 +122,8 @@ func (s *Server) postRecords(w http.ResponseWriter, q *http.Request) (any, error
 	if err := readJSON(q, rules, &body); err != nil {
 		return nil, err
 	}
-	a := node.Append{Records: make([]nova.Record, len(body.Records))}
-	a.Token = body.Token
+	a := node.Append{Records: make([]nova.Record, len(body.Records)),
+		Token: body.Token}
 	if body.Match != nil {
 		a.HasMatch, a.Match = true, *body.Match
 	}

@@ -71,8 +71,7 @@ func (g interceptor) WrapStreamingHandler(next connect.StreamingHandlerFunc) con
 }
 
 func rpcError(ctx context.Context, err error) error {
-	var already *connect.Error
-	if errors.As(err, &already) {
+	if already, ok := errors.AsType[*connect.Error](err); ok {
 		return already
 	}
 	return rpcerr.Encode(node.ErrorOf(err), requestID(ctx))
@@ -115,8 +114,7 @@ func redacted(err error) any {
 }
 
 func codeOf(err error, e *nova.Error) connect.Code {
-	var already *connect.Error
-	if errors.As(err, &already) {
+	if already, ok := errors.AsType[*connect.Error](err); ok {
 		return already.Code()
 	}
 	return rpcerr.Code(e.Code)

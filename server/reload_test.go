@@ -173,3 +173,23 @@ func TestReloadEndsTheCallsOfARevokedGrant(t *testing.T) {
 		})
 	}
 }
+
+func TestAMistakeInQuotesRevokesNoToken(t *testing.T) {
+	const (
+		first = `{"name": "operator", "token": "s3cret", "namespaces": {"demo": ["read"]}}`
+		other = `{"name": "ingest", "namespaces": {"demo": ["read"]}, "token": "other"}`
+		valid = "{\"grants\": [\n" + first + ",\n" + other + "\n]}\n"
+	)
+	for _, edit := range [][2]string{
+		{`operator"`, `operator`}, {`"s3cret`, `s3cret`}, {`other"`, `other`},
+		{`"s3cret"`, `'s3cret'`}, {`"s3cret"`, `“s3cret”`},
+	} {
+		text := strings.Replace(valid, edit[0], edit[1], 1)
+		for _, text := range []string{text, strings.ReplaceAll(text, "\n", "") + "\n"} {
+			auth, reload := reloadable(t, valid)
+			if _, err := reload(text); err == nil || !auth.Knows("Bearer s3cret") || !auth.Knows("Bearer other") {
+				t.Errorf("%s: got %v, want an error and two working tokens", text, err)
+			}
+		}
+	}
+}

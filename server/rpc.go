@@ -21,8 +21,8 @@ func (r rpc) Append(ctx context.Context, q *connect.Request[novav1.AppendRequest
 	if err != nil {
 		return nil, err
 	}
-	a := node.Append{Records: recordsOf(q.Msg.GetBatch())}
-	a.Token = q.Msg.GetFencingToken()
+	a := node.Append{Records: recordsOf(q.Msg.GetBatch()),
+		Token: q.Msg.GetFencingToken()}
 	if b := q.Msg.GetBatch(); b != nil && b.MatchSeqNum != nil {
 		a.HasMatch, a.Match = true, b.GetMatchSeqNum()
 	}

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/cli"
-	"github.com/typedfold/fold/internal/fold/plan"
+	"github.com/typedfold/fold/internal/fold/write/plan"
 	"github.com/typedfold/fold/internal/kv/bulk"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
@@ -83,7 +83,7 @@ func (w *applyWorld) expect(command string, code int, parts ...string) string {
 	w.t.Helper()
 	var out, errs bytes.Buffer
 	env := map[string]string{"NATS_URL": w.srv.URL(), "FOLD_SCHEMA": filepath.Join(w.dir, "proto")}
-	p := &program{env: func(name string) string { return env[name] }, Program: cli.Program{Stdout: &out, Stderr: &errs}, progressAfter: time.Minute}
+	p := &program{env: func(name string) string { return env[name] }, Stdout: &out, Stderr: &errs, progressAfter: time.Minute}
 	p.keyboard = w.keyboard
 	if got := p.run(testkit.Context(w.t), strings.Fields(strings.ReplaceAll(command, "DIR", w.dir))); got != code {
 		w.t.Fatalf("fold %s: code %d, want %d\n%s%s", command, got, code, &out, &errs)

@@ -17,7 +17,7 @@ import (
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/testkit"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
@@ -44,7 +44,8 @@ func TestApplyGuide(t *testing.T) {
 	testkit.Long(t)
 	w := newApplyWorld(t)
 	revert := sectionOfGuide(t, "git.md", "Revert it")
-	guide := strings.Replace(string(testkit.Value(os.ReadFile("../../docs/guides/git.md"))), revert, "", 1) +
+	rollout, _, _ := strings.Cut(string(testkit.Value(os.ReadFile("../../docs/guides/git.md"))), revert)
+	guide := rollout +
 		sectionOfGuide(t, "proxies.md", "Deploy to proxies") +
 		sectionOfGuide(t, "controllers.md", "Status fields") +
 		revert
@@ -76,6 +77,9 @@ func TestApplyGuide(t *testing.T) {
 	// The reader has the schema of Getting started, whose Route has fewer fields than the example's.
 	start := testkit.Value(os.ReadFile("../../docs/start.md"))
 	w.file("start/routes.proto", string(regexp.MustCompile("(?s)```proto\n(.*?)```").FindSubmatch(start)[1]))
+	files := regexp.MustCompile("(?s)```json\n(.*?)```").FindStringSubmatch(sectionOfGuide(t, "git.md", "Files"))
+	w.file("lines.jsonl", files[1])
+	shell("fold apply -f lines.jsonl --check --schema start", 0)
 	before, last := w.values(), ""
 	for _, block := range regexp.MustCompile("(?s)```(\\w+)\n(.*?)```").FindAllStringSubmatch(guide, -1) {
 		switch language, text := block[1], block[2]; {

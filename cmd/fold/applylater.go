@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/typedfold/fold/internal/cli/tables"
-	"github.com/typedfold/fold/internal/fold/plan"
+	"github.com/typedfold/fold/internal/fold/write/plan"
 	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -76,7 +76,7 @@ func (w applied) isOverwritten(t *tables.Table, key string, last *plan.Stored, m
 		return false
 	case last.Op == kv.OpPurge:
 		return true
-	case last.Op == kv.OpDelete && !last.IsBurial:
+	case last.Op == kv.OpDelete:
 		return !has(appliedDelete)
 	case !last.Exists():
 		return !has(appliedDelete) && !has(appliedTTL) && !mayBeEvicted
@@ -96,7 +96,7 @@ func (a *applying) spareLaterChanges(ctx context.Context) error {
 		if t == nil {
 			return false
 		}
-		mayBeEvicted := !a.in.nodes.sawAll() && mayBeKept(t.Schema, last.Op, evicted)
+		mayBeEvicted := !a.in.nodes.SawAll() && mayBeKept(t.Schema, last.Op, evicted)
 		return a.in.applied[row].isOverwritten(a.in.tables[t.Schema], a.in.request.Rows[row].Key, last, mayBeEvicted)
 	}
 	return err

@@ -8,9 +8,8 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/cli"
-	"github.com/typedfold/fold/internal/fold/plan"
+	"github.com/typedfold/fold/internal/fold/write/plan"
 	"github.com/typedfold/fold/internal/testkit"
-	runtime "github.com/typedfold/fold/runtime"
 )
 
 func (w *applyWorld) configure(change func(*jetstream.StreamConfig)) {
@@ -48,7 +47,7 @@ func TestCheckOfSizesAgreesWithTheServer(t *testing.T) {
 		}
 		refused := sort.Search(limit, func(size int) bool { return planOf(size).CheckLimits(testkit.Context(t)) != nil })
 		for _, size := range []int{refused - 1, refused} {
-			_, err := planOf(size).Write(testkit.Context(t), plan.WriteOptions{Fenced: runtime.WithFencingToken(c.token).(plan.Token).Fenced(w.bucket)})
+			_, err := planOf(size).Write(testkit.Context(t), plan.WriteOptions{Fenced: underFence(w.bucket, c.token)})
 			if (err != nil) != (size == refused) {
 				t.Errorf("%+v: the check refuses %d bytes or more, and a write of %d returns %v", c, refused, size, err)
 			}

@@ -8,8 +8,9 @@ import (
 	"fmt"
 
 	"github.com/typedfold/fold/internal/cli"
-	"github.com/typedfold/fold/internal/fold/plan"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/internal/fold/write/gate"
+	"github.com/typedfold/fold/internal/fold/write/plan"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -24,7 +25,7 @@ const (
 type chunks struct {
 	*pair
 	log    kv.LogInfo // before the listing, but Last includes the written chunks
-	fenced plan.Fenced
+	fenced gate.Fenced
 	total  uint64
 	// equalConflicts is as in plan.WriteOptions.
 	equalConflicts bool
@@ -47,7 +48,7 @@ func (x *pair) newChunks(ctx context.Context, log kv.LogInfo, token string, tota
 }
 
 // write writes the changes that each passes to add, which copies their values.
-func (w *chunks) write(ctx context.Context, each func(add func(plan.Change) error) error) error {
+func (w *chunks) write(ctx context.Context, each eachChange) error {
 	err := each(func(c plan.Change) error {
 		c.New.Bytes = bytes.Clone(c.New.Bytes)
 		w.pending = append(w.pending, c)

@@ -11,14 +11,14 @@ import (
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/nats/natsperm"
-	"github.com/typedfold/fold/internal/node/heal"
+	"github.com/typedfold/fold/internal/node/peers"
 	"github.com/typedfold/fold/internal/node/recovery"
 	"github.com/typedfold/fold/internal/sys/shell"
 	"github.com/typedfold/fold/internal/testkit"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/internal/testkit/nodetest"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
@@ -43,6 +43,7 @@ func (f *lossFleet) addWaiting(cause string, options ...fold.Option) *waitingNod
 	options = append(options, nodetest.NoBallast, nodetest.Log(f.t))
 	go func() {
 		defer close(n.opened)
+		options = append(options, fold.KeepEvictedRows())
 		n.db, n.err = fold.Open(ctx, nc, n.dir, ft.Test, options...)
 	}()
 	f.t.Cleanup(func() {
@@ -113,7 +114,7 @@ func markedFleet(t *testing.T) (*lossFleet, *lossNode) {
 
 func (f *lossFleet) markedTables() []string {
 	ctx := testkit.Context(f.t)
-	return testkit.Value(heal.ReadMarked(ctx, f.js, testkit.Value(f.bucket.Info(ctx)))).Tables
+	return testkit.Value(peers.ReadMarked(ctx, f.js, testkit.Value(f.bucket.Info(ctx)))).Tables
 }
 
 const nobodyOffers = "no running node offers"
@@ -133,14 +134,14 @@ func TestConfirmOfABucketReleasesAWaitingNodeWithoutTheRows(t *testing.T) {
 	holdsAll(t, f.expect(t, cli.ExitOK, append(giveUp, "--yes")...), "Gave up")
 	f.rows = map[string]string{"b.1": "later"}
 	f.wantReleased(n)
-	holdsAll(t, f.expect(t, cli.ExitFailed, append(giveUp, "--yes")...), "no node has recorded")
 
-	// The command has said that the node reports missing rows, and how to end that.
-	if n.db.Status().Owed == "" {
-		t.Error("the node has no pending audit, want it to report that rows may be missing")
+	// The node keeps its record of what it lacks, but reports no problem until fold confirm ends that too.
+	if s := n.db.Status(); s.Owed == "" || !s.RoutineAudit {
+		t.Errorf("got the pending audit %q, routine: %t; want a routine one", s.Owed, s.RoutineAudit)
 	}
 	f.expect(t, cli.ExitOK, "confirm", n.dir, "--yes")
 	f.wantNoDoubt(n.lossNode, f.add("next", ""))
+	holdsAll(t, f.expect(t, cli.ExitFailed, append(giveUp, "--yes")...), "no node has recorded")
 }
 
 // wantNoDoubt waits until the nodes have no doubt, and checks their rows.
@@ -170,9 +171,29 @@ func TestConfirmOfAStoppedStoreServesItsRowsToAWaitingNode(t *testing.T) {
 			confirm := n.command(t, `fold confirm "$STORE"`, keeper.dir)
 			holdsAll(t, f.expect(t, cli.ExitOK, append(confirm, "--yes")...), "Declared", "the other nodes follow")
 			f.wantReleased(n)
-			f.wantNoDoubt(n.lossNode, f.add("next", ""))
+			next := f.add("next", "")
+			f.wantRows(next)
+			for _, s := range []runtime.Status{n.db.Status(), next.db.Status()} {
+				keepsGaps := s.Owed != ""
+				if s.Unconfirmed != 0 || keepsGaps != isExpired || keepsGaps != s.RoutineAudit {
+					t.Errorf("got %d unconfirmed rows and the audit %q, routine: %t; "+
+						"want a routine one only after an expiry",
+						s.Unconfirmed, s.Owed, s.RoutineAudit)
+				}
+			}
 		})
 	}
+}
+
+func TestConfirmWarnsOfNodesThatAreNotInTheRoster(t *testing.T) {
+	f, keeper := markedFleet(t)
+	holdsNone(t, f.expect(t, cli.ExitOK, "confirm", keeper.dir, "--dry-run"), "not compared")
+
+	// A node that has not joined still uses the roster for its markers.
+	options := []fold.Option{nodetest.NoBallast, nodetest.Log(t), fold.KeepEvictedRows()}
+	db := testkit.Value(fold.Open(testkit.Context(t), nodetest.Connect(t, f.srv), keeper.dir, ft.Test, options...))
+	defer func() { testkit.Must(t, db.Close()) }()
+	holdsAll(t, f.expect(t, cli.ExitOK, "confirm", keeper.dir, "--dry-run"), "not compared", "fold.Join")
 }
 
 func TestConfirmOfARunningNodeLetsTheOthersTakeItsRows(t *testing.T) {
@@ -221,7 +242,7 @@ func TestRecoverReleasesANodeThatWaitsOnARecreatedBucket(t *testing.T) {
 
 // isHeld reports whether a running node answers that it has the rows of an earlier bucket.
 func (f *lossFleet) isHeld() bool {
-	return heal.CheckNoSurvivor(testkit.Context(f.t), f.js, "test", heal.Domains{}, 0) != nil
+	return peers.CheckNoSurvivor(testkit.Context(f.t), f.js, "test", peers.Domains{}, 0) != nil
 }
 
 func TestAStragglerHoldsNoNewNodeBackAfterARecovery(t *testing.T) {

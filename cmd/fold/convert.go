@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/typedfold/fold/internal/cli"
-	"github.com/typedfold/fold/internal/sys/owner"
+	"github.com/typedfold/fold/internal/sys/fileowner"
 	"github.com/typedfold/fold/runtime/store/logstore"
 )
 
@@ -58,7 +58,7 @@ func (p *program) convert(ctx context.Context, f *convertFlags, path string, pro
 	if err != nil {
 		return err
 	}
-	heir := owner.HeirOf(f.to)
+	heir := fileowner.HeirOf(f.to)
 	if err := file.WriteV2(f.to); err != nil {
 		return err
 	}

@@ -5,6 +5,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -202,7 +203,7 @@ func TestAServersCrashRevivesNoExpiredRow(t *testing.T) {
 	w.put(noted("permanent"))
 	w.put(noted("retiring"), fold.WithTTL(2*time.Second))
 	w.mutate("renamed")
-	testkit.Eventually(t, "the node deletes the key", func() bool { return w.last(noted("")).Op == kv.OpDelete })
+	testkit.Eventually(t, "the node deletes the key", func() bool { return w.isBuried(noted("")) })
 	if last := w.last(lease); !last.Version.IsUnknown() {
 		t.Errorf("a key that has replaced nothing has the message %v, want none", last.Op)
 	}
@@ -211,8 +212,8 @@ func TestAServersCrashRevivesNoExpiredRow(t *testing.T) {
 	nc := testkit.Value(w.srv.Connect(nats.NoReconnect()))
 	defer nc.Close()
 	w.bucket = testkit.Value(natskv.Bind(w.ctx, testkit.Value(jetstream.New(nc)), "gated", natskv.BucketConfig{}))
-	if last := w.last(noted("")); last.Op != kv.OpDelete {
-		t.Errorf("after the crash, the key's last message is a %v, want the delete", last.Op)
+	if !w.isBuried(noted("")) {
+		t.Errorf("after the crash, the key's last message is a %v, want the node's marker", w.last(noted("")).Op)
 	}
 }
 
@@ -223,7 +224,7 @@ func TestAWrongTTLCanBeUndoneAfterTheRowHasExpired(t *testing.T) {
 			good := fmt.Sprint(w.put(noted("permanent")).Seq())
 			rows := w.file("rows.yaml", "Client: [{host: own.example, token: x, note: retiring, $ttl: 1s}]")
 			testkit.Must(t, w.fold("apply", "--yes", "-f", rows, "--undo", w.path("undo.yaml"), "--author", "job"))
-			isBuried := func() bool { return w.last(noted("")).Op == kv.OpDelete }
+			isBuried := func() bool { return w.isBuried(noted("")) }
 			testkit.Eventually(t, "the node deletes the key", isBuried)
 			testkit.Released(t, "the author of a burial", w.last(noted("")).Author, "fold: expiry")
 			testkit.Must(t, w.db.Sync(w.ctx))
@@ -259,7 +260,7 @@ func TestAWrongTTLCanBeUndoneByAStoreThatMissedTheExpiry(t *testing.T) {
 				w.put(noted("retiring"), fold.WithTTL(2*time.Second))
 				testkit.Must(t, w.db.Close())
 			}
-			isBuried := func() bool { return w.last(noted("")).Op == kv.OpDelete }
+			isBuried := func() bool { return w.isBuried(noted("")) }
 			testkit.Eventually(t, "the other node deletes the key", isBuried)
 
 			err := w.fold("revert", w.path("store"), "Client", "--to", good, "--yes")
@@ -317,7 +318,8 @@ func TestEachRuleHasAFlagOfItsOwn(t *testing.T) {
 	testkit.Must(t, w.fold("apply", "--yes", "-f", rows, "--allow-duplicates"))
 
 	w.lose(nil)
-	holdsAll(t, fmt.Sprint(w.fold("apply", "--yes", "-f", rows, "--allow-duplicates")), "--ignore-lost-bucket")
+	holdsAll(t, fmt.Sprint(w.fold("apply", "--yes", "-f", rows, "--allow-duplicates")),
+		"--ignore-lost-bucket", fmt.Sprint("process ", os.Getpid()))
 	testkit.Must(t, w.fold("apply", "--yes", "-f", rows, "--allow-duplicates", "--ignore-lost-bucket"))
 	testkit.Must(t, w.fold("put", "Client", "{host: free.example, token: free}"))
 }

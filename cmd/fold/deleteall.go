@@ -11,10 +11,10 @@ import (
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/cli/tables"
-	"github.com/typedfold/fold/internal/fold/plan"
+	"github.com/typedfold/fold/internal/fold/write/plan"
 	"github.com/typedfold/fold/internal/follow/kept"
 	"github.com/typedfold/fold/internal/kv/eviction"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/fleet"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -150,7 +150,7 @@ func (d *deletingAll) remove(ctx context.Context, b *natskv.Bucket, prog *progre
 		d.report = report
 		return nil
 	}
-	done, err := r.Write(ctx, runtime.WithFencingToken(d.token).(plan.Token).Fenced(origin), func(done, total int) {
+	done, err := r.Write(ctx, underFence(origin, d.token), func(done, total int) {
 		prog.step(fmt.Sprintf("%d of %s deleted", done, plural(total, "key")))
 	})
 	if err == nil || done.Written > 0 {
@@ -190,14 +190,14 @@ func (d *deletingAll) admitted(ctx context.Context) (*plan.Removal, error) {
 
 // addKeptRows asks the nodes for the rows that the bucket has evicted.
 func (d *deletingAll) addKeptRows(ctx context.Context, r *plan.Removal) error {
-	mayMissRows := r.MayMissRows() || (hasKeptRows(d.table.Schema) && d.nodes.standing(ctx).KeepsEvicted)
+	mayMissRows := r.MayMissRows() || (d.table.Schema.KeepsEvictedRows() && d.nodes.standing(ctx).KeepsEvicted)
 	if !mayMissRows {
 		return nil
 	}
 
 	isIncomplete := false
 	search := kept.Search{Prefixes: []string{r.Prefix()}, UpTo: eviction.UpTo(r.Log)}
-	err := search.Run(ctx, d.nodes.ask(r.Log), func(answer kept.Answer) {
+	err := search.Run(ctx, d.nodes.keptRows().Ask(d.nodes.bucket, r.Log), func(answer kept.Answer) {
 		isIncomplete = isIncomplete || answer.Incomplete
 		for _, row := range answer.Rows {
 			r.AddKept(row.Key)

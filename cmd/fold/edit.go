@@ -10,14 +10,15 @@ import (
 	"os/exec"
 	goruntime "runtime"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/typedfold/fold/internal/cli"
-	"github.com/typedfold/fold/internal/fold/gate"
+	"github.com/typedfold/fold/internal/fold/write/gate"
 	"github.com/typedfold/fold/internal/row/rowtext"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -31,6 +32,7 @@ type editCommand struct {
 	draft   bytes.Buffer  // the file as the editor gets it
 	// set and unset are the values of those flags.
 	set, unset []string
+	ttl        time.Duration
 }
 
 func (p *program) editVerb() *cobra.Command {
@@ -40,10 +42,12 @@ func (p *program) editVerb() *cobra.Command {
 	c := w.command("edit TABLE FIELD=VALUE...", "Change some fields of one row of the bucket",
 		`Change a row that exists. Its deadline is kept, and so are the JSON members and protobuf fields that the schema
 lacks. You can't change the row's key.
+`+uniqueHelp+`
 
 --set and --unset change the named fields in one write. If someone else changes the row meanwhile, the command reads it
 again, and keeps that change too. Name a nested field as spec.port, and the entry of a map as labels.env. Give a list,
-a map or a message in YAML or JSON, as in --set 'hosts=[a, b]'.
+a map or a message in YAML or JSON, as in --set 'hosts=[a, b]'. --ttl gives the row another deadline, with or without
+other changes.
 
 Without those flags, open the row as YAML in $VISUAL or $EDITOR, and write it unless someone else has changed it
 meanwhile. To change the deadline, add $ttl. An unchanged or empty file writes nothing. After a failure the file is
@@ -53,6 +57,7 @@ If a stored list's elements have members that the schema lacks, a mix of changed
 refused. Make each kind of change separately.`, w.edit)
 	c.Flags().StringArrayVar(&w.set, "set", nil, "give a `field=value` without an editor; may be given more than once")
 	c.Flags().StringArrayVar(&w.unset, "unset", nil, "clear a `field` without an editor; may be given more than once")
+	c.Flags().DurationVar(&w.ttl, "ttl", 0, "have the row expire after this time, without an editor; 0 for never")
 	addSecretsFlag(c, &w.showSecrets)
 	return c
 }
@@ -62,11 +67,14 @@ func (w *editCommand) edit(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	key, err := w.wholeKey(args, "")
+	if w.ttl < 0 {
+		return cli.Usage("use a duration such as 1h", "--ttl is negative: %v", w.ttl)
+	}
+	key, err := w.rowKey(ctx, args, "")
 	if err != nil {
 		return err
 	}
-	if len(changes) > 0 {
+	if len(changes) > 0 || w.given("ttl") {
 		return w.editFields(ctx, key, changes)
 	}
 	if w.editor() == "" && w.keyboard == nil {

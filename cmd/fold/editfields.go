@@ -8,7 +8,7 @@ import (
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/row/rowtext"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -63,6 +63,7 @@ func (w *editCommand) editFields(ctx context.Context, key string, changes []*row
 		}
 
 		row := rowtext.Row{Message: proto.Clone(w.decoded), Vars: w.table.KeyOnly(key)}
+		row.TTL, row.NoTTL = w.ttl, w.given("ttl") && w.ttl == 0
 		for _, change := range changes {
 			change.Apply(row.Message)
 			row.PlaceholderAsText = row.PlaceholderAsText || change.PlaceholderAsText

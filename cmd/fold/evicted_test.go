@@ -46,7 +46,7 @@ func undoOfAnAdd(t *testing.T, maxValueSize int32) *applyWorld {
 		c.MaxBytes = 64 << 10
 		c.MaxMsgSize = maxValueSize
 	})
-	for _, key := range strings.Split("a b c d e f g h i a", " ") {
+	for key := range strings.SplitSeq("a b c d e f g h i a", " ") {
 		w.raw("other."+key, strings.Repeat("x", 1000))
 	}
 

@@ -19,7 +19,7 @@ import (
 	"github.com/typedfold/fold/internal/follow/condition"
 	"github.com/typedfold/fold/internal/follow/problem"
 	"github.com/typedfold/fold/internal/sys/backoff"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/fleet"
 )
 

@@ -11,14 +11,14 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/typedfold/fold/internal/cli"
-	"github.com/typedfold/fold/internal/fold/claims"
-	"github.com/typedfold/fold/internal/fold/gate"
-	"github.com/typedfold/fold/internal/fold/plan"
+	"github.com/typedfold/fold/internal/fold/write/claims"
+	"github.com/typedfold/fold/internal/fold/write/gate"
 	"github.com/typedfold/fold/internal/kv/bucket"
 	"github.com/typedfold/fold/internal/kv/bulk"
-	"github.com/typedfold/fold/internal/node/heal"
+	"github.com/typedfold/fold/internal/node/peers"
 	"github.com/typedfold/fold/internal/row/index"
 	"github.com/typedfold/fold/internal/row/rowcodec"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact/transport"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -26,20 +26,29 @@ import (
 // This file passes the commands' writes through package gate. The rows come from a running node, or else from a listing
 // of the table.
 
+// underFence returns gate.Gate.Fenced for a token, which may be "".
+func underFence(b kv.Bucket, token string) gate.Fenced {
+	return runtime.WithFencingToken(token).(gate.Token).Fenced(b)
+}
+
 // gateFlags override the gate's rules. --force does not, since an undo always needs that.
 type gateFlags struct{ allowDuplicates, ignoreLostBucket bool }
 
 func (f *gateFlags) addGateFlags(c *cobra.Command) {
-	c.Flags().BoolVar(&f.allowDuplicates, "allow-duplicates", false,
-		"write a row even if another has its unique value, or another spelling of its key")
+	addAllowDuplicates(c, &f.allowDuplicates)
 	c.Flags().BoolVar(&f.ignoreLostBucket, "ignore-lost-bucket", false,
 		"go by the bucket even if a running node has writes that it has lost")
+}
+
+func addAllowDuplicates(c *cobra.Command, allow *bool) {
+	c.Flags().BoolVar(allow, "allow-duplicates", false,
+		"write a row even if another has its unique value, or another spelling of its key")
 }
 
 // askedRows implements gate.Rows for one command and one bucket. It is for one goroutine.
 type askedRows struct {
 	gateFlags
-	nodes *keptRows
+	nodes *runningNodes
 	warn  func(text string)
 	// hasListed is true if the command has just compared its rows with the table, so that no listing is of use.
 	hasListed bool
@@ -93,11 +102,7 @@ func explainRefusal(ops []gate.Op, label func(key string) string, outcome string
 	}
 
 	hint := outcome + "; to store the duplicate anyway, add --allow-duplicates"
-	key, err := refusals[0].Key, refusals[0].Err
-	if duplicate, ok := errors.AsType[*gate.DuplicateError](err); ok {
-		err = fmt.Errorf("%w: %s has the same value in the unique index %s",
-			gate.ErrDuplicate, label(gate.RivalOf(duplicate)), duplicate.Index)
-	}
+	key, err := refusals[0].Key, namingRival(refusals[0].Err, label)
 	switch {
 	case !errors.Is(err, gate.ErrDuplicate):
 		return err
@@ -107,6 +112,15 @@ func explainRefusal(ops []gate.Op, label func(key string) string, outcome string
 	return failure(hint, "%w", err)
 }
 
+// namingRival adds the other row to a *gate.DuplicateError.
+func namingRival(err error, label func(key string) string) error {
+	if duplicate, ok := errors.AsType[*gate.DuplicateError](err); ok {
+		return fmt.Errorf("%w: %s has the same value in the unique index %s",
+			gate.ErrDuplicate, label(gate.RivalOf(duplicate)), duplicate.Index)
+	}
+	return err
+}
+
 // checkNotLost refuses a command that goes by what the bucket has, if a recovery would keep its wrong result.
 func (r *askedRows) checkNotLost(ctx context.Context) error {
 	if r.ignoreLostBucket || !r.nodes.standing(ctx).IsLost {
@@ -114,8 +128,8 @@ func (r *askedRows) checkNotLost(ctx context.Context) error {
 	}
 	const hint = "nothing was written; run `fold recover \"$STORE\"` with the directory of that node, and then this " +
 		"command again; to go by the bucket anyway, add --ignore-lost-bucket"
-	const text = "bucket %q was re-created or restored, and lacks writes that a running node has"
-	return failure(hint, text, r.nodes.bucket.Name())
+	const text = "bucket %q was re-created or restored, and lacks writes that a running node has (%s)"
+	return failure(hint, text, r.nodes.bucket.Name(), r.nodes.standing(ctx).Survivor)
 }
 
 func (r *askedRows) Check(ctx context.Context, ops []gate.Op) (int, error) {
@@ -136,7 +150,7 @@ func (r *askedRows) Rivals(ctx context.Context, q *gate.Query) ([]gate.Rival, er
 	if r.askedAt == nil {
 		r.askedAt = &log.Last
 	}
-	var standing heal.Standing
+	var standing peers.Standing
 	var asking sync.WaitGroup // beside a tool that subscribes to all subjects, each question takes a second
 	asking.Go(func() { standing = r.nodes.standing(ctx) })
 	answer, isAnswered := r.ask(ctx, log, q)
@@ -190,8 +204,8 @@ func (r *askedRows) list(ctx context.Context, q *gate.Query) (all []gate.Rival, 
 	if err != nil {
 		return nil, err
 	}
-	read := plan.Read{Prefixes: prefixes, Found: map[string]bool{}, Needs: table.Accepts}
-	mayBeKept := hasKeptRows(table) && r.nodes.mayKeep(ctx)
+	read := gate.Read{Prefixes: prefixes, Found: map[string]bool{}, Needs: table.Accepts}
+	mayBeKept := table.KeepsEvictedRows() && r.nodes.keptRows().MayEvict(ctx)
 	err = r.nodes.bucket.Bulk().List(ctx, bulk.Listing{Scope: scope}, func(u *kv.Update) {
 		all = append(all, match(u)...)
 		if mayBeKept {
@@ -202,7 +216,7 @@ func (r *askedRows) list(ctx context.Context, q *gate.Query) (all []gate.Rival, 
 		return all, err
 	}
 
-	err = r.nodes.Each(ctx, read, func(u *kv.Update) {
+	err = r.nodes.keptRows().Each(ctx, read, func(u *kv.Update) {
 		for _, rival := range match(u) {
 			rival.Served = gate.Served{Revision: u.Version.Seq(), UnixNano: u.UnixNano, Outlasts: true}
 			all = append(all, rival)

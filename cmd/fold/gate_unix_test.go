@@ -3,7 +3,10 @@
 package main
 
 import (
+	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -61,8 +64,16 @@ func rivalStates() map[string]rivalState {
 // againstRivals writes wanted over old by each path, while rival is in each state.
 func againstRivals(t *testing.T, old, wanted, rival *matchedv1.Client, refusal string) {
 	t.Parallel()
-	for pathName, path := range writePaths() {
+	paths := writePaths()
+	maps.Copy(paths, restorePaths())
+	if wanted.GetHost() == old.GetHost() { // only a node or a command knows the other spellings
+		maps.Copy(paths, nodelessPaths())
+	}
+	for pathName, path := range paths {
 		for stateName, state := range rivalStates() {
+			if state.isLost && strings.HasSuffix(pathName, withoutANode) {
+				continue
+			}
 			own := old
 			if !path.replaces {
 				own = nil
@@ -107,6 +118,67 @@ func TestNoPathAddsASecondSpelling(t *testing.T) {
 	testkit.Long(t)
 	wanted, rival := &matchedv1.Client{Host: "Shop.example", Token: "x"}, &matchedv1.Client{Host: "shop.example"}
 	againstRivals(t, nil, wanted, rival, "a match would serve only one")
+}
+
+// A path that goes by the key's row must see one that only the node has.
+func TestNoPathTakesAKeptRowForAbsent(t *testing.T) {
+	t.Parallel()
+	old, wanted := &matchedv1.Client{Host: "own.example"}, &matchedv1.Client{Host: "own.example", Note: "new"}
+	paths := writePaths()
+	maps.Copy(paths, nodelessPaths())
+	for name, path := range paths {
+		t.Run(name, func(t *testing.T) {
+			testkit.Sample(t, 4)
+			w := newGateWorld(t, natskv.BucketConfig{MaxBytes: 8 << 20, DiscardOld: true})
+			write := path.prepare(w, old, wanted, 0)
+			w.evict()
+			w.awaitListener("_rows-")
+			err := write()
+
+			row, _ := w.served(old)
+			switch isWritten := row.Value.GetNote() == "new"; {
+			case path.replaces && (err != nil || !isWritten):
+				t.Errorf("got %v and the row %v, want that it is replaced", err, row.Value)
+			case !path.replaces && (!errors.Is(err, kv.ErrKeyExists) || isWritten):
+				t.Errorf("got %v and the row %v, want ErrKeyExists and the old row", err, row.Value)
+			}
+		})
+	}
+}
+
+func TestARestoreLeavesOutOnlyNewDuplicates(t *testing.T) {
+	client := func(host, token string) *matchedv1.Client { return &matchedv1.Client{Host: host, Token: token} }
+	for _, verb := range [][]string{{"put-back"}, {"restore-bucket", "--overwrite", "--force"}} {
+		t.Run(verb[0], func(t *testing.T) {
+			w := newGateWorld(t, natskv.BucketConfig{})
+			rows := []*matchedv1.Client{client("a.own", "taken"), client("a.pair", "twice"), client("a.two", "twice")}
+			for _, row := range append(rows, client("a.stays", "twice")) {
+				w.put(row, fold.AllowDuplicates())
+			}
+			testkit.Value(w.db.Export(w.ctx, w.path("backup")))
+			for _, row := range rows {
+				testkit.Must(t, w.db.Tables.Client.Delete(w.ctx, clientKey(row)))
+			}
+			rival := client("b.rival", "taken")
+			w.put(rival)
+
+			args := slices.Concat(verb, []string{w.path("backup"), "client.a", "--match", "text", "--yes"})
+			err := w.fold(args...)
+			if err == nil || !strings.Contains(err.Error(), clientKey(rival).String()) {
+				t.Errorf("got %v, want a failure that names the rival", err)
+			}
+			for i, row := range rows {
+				if _, isBack := w.served(row); isBack != (i > 0) {
+					t.Errorf("%s is back: %v, want %v", row.GetHost(), isBack, i > 0)
+				}
+			}
+
+			testkit.Must(t, w.fold(append(args, "--allow-duplicates")...))
+			if _, isBack := w.served(rows[0]); !isBack {
+				t.Error("the duplicate is missing, want it back with --allow-duplicates")
+			}
+		})
+	}
 }
 
 func TestNoPathGoesByARestoredBucket(t *testing.T) {

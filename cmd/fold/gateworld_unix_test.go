@@ -18,12 +18,13 @@ import (
 
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/internal/cli"
+	"github.com/typedfold/fold/internal/kv/bucket"
 	"github.com/typedfold/fold/internal/testkit"
 	matchedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/matched/v1"
 	matched "github.com/typedfold/fold/internal/testkit/foldtest/gen/matched/v1/matchedv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/internal/testkit/nodetest"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -64,6 +65,7 @@ func (w *gateWorld) file(name, text string) string {
 // start opens the node, and waits until it answers commands.
 func (w *gateWorld) start() {
 	db := testkit.Value(fold.Open(w.ctx, nodetest.Connect(w.t, w.srv), w.path("store"), matched.Gated,
+		fold.KeepEvictedRows(),
 		fold.Join("a", nil), nodetest.Log(w.t), nodetest.NoBallast))
 	w.t.Cleanup(func() { _ = db.Close() }) // it reports a lost bucket
 	w.db = db
@@ -101,6 +103,11 @@ func (w *gateWorld) last(row *matchedv1.Client) kv.Entry {
 		testkit.Must(w.t, err)
 	}
 	return e
+}
+
+// isBuried reports whether that is the marker which a node writes for an expired row.
+func (w *gateWorld) isBuried(row *matchedv1.Client) bool {
+	return bucket.IsBurial(new(w.last(row).Update))
 }
 
 func (w *gateWorld) awaitExpiry(row *matchedv1.Client) {
@@ -271,5 +278,53 @@ func writePaths() map[string]writePath {
 		"fold revert": {true, true, true, restoresDeadline, reverting(func(w *gateWorld, k key, to uint64) error {
 			return w.fold("revert", w.path("store"), "Client", "host="+k.Host, "--to", fmt.Sprint(to), "--yes")
 		})},
+	}
+}
+
+const withoutANode = " without a node"
+
+// nodelessPaths can't tell that a bucket is lost.
+func nodelessPaths() map[string]writePath {
+	type (
+		client = *matchedv1.Client
+		rev    = matched.ClientRev
+		writer = matched.ClientWriter
+	)
+	path := func(adds, replaces bool, write func(context.Context, writer, client, rev) error) writePath {
+		return writePath{adds: adds, replaces: replaces, isConditional: true,
+			prepare: direct(func(w *gateWorld, c client, at matched.ClientRev) error {
+				w.awaitListener("_taken-")
+				return write(w.ctx, matched.NewClientWriter(w.bucket), c, at)
+			}),
+		}
+	}
+	return map[string]writePath{
+		"Create" + withoutANode: path(true, false, func(ctx context.Context, w writer, c client, _ rev) error {
+			return errorOf(w.Create(ctx, c))
+		}),
+		"Update" + withoutANode: path(false, true, func(ctx context.Context, w writer, c client, at rev) error {
+			return errorOf(w.Update(ctx, c, at))
+		}),
+		"Mutate" + withoutANode: path(true, true, func(ctx context.Context, w writer, c client, _ rev) error {
+			return errorOf(w.Mutate(ctx, clientKey(c), func(client, bool) (client, error) { return c, nil }))
+		}),
+	}
+}
+
+// restorePaths write a row back from an artifact. They are also the remedy for a lost bucket.
+func restorePaths() map[string]writePath {
+	restoring := func(args ...string) writePath {
+		prepare := func(w *gateWorld, _, wanted *matchedv1.Client, _ time.Duration) func() error {
+			w.put(wanted)
+			testkit.Value(w.db.Export(w.ctx, w.path("backup")))
+			testkit.Must(w.t, w.db.Tables.Client.Delete(w.ctx, clientKey(wanted)))
+			all := slices.Concat(args, []string{w.path("backup"), clientKey(wanted).String(), "--yes"})
+			return func() error { return w.fold(all...) }
+		}
+		return writePath{adds: true, prepare: prepare}
+	}
+	return map[string]writePath{
+		"fold put-back":       restoring("put-back"),
+		"fold restore-bucket": restoring("restore-bucket", "--overwrite"),
 	}
 }

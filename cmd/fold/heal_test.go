@@ -10,11 +10,12 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/node/heal"
+	"github.com/typedfold/fold/internal/node/base"
+	"github.com/typedfold/fold/internal/node/permit"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/internal/testkit/objectstest"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -46,7 +47,7 @@ func (w *world) node(t *testing.T, dir string) *runtime.Fold {
 	s, err := kinds[storePebble](dir)
 	testkit.Must(t, err)
 	f := w.serveStore(t, s, runtime.Options{KeepRetrying: true})
-	heal.ObeyPermits(heal.Config{JS: w.js, Bucket: "test", Log: w.bucket, Dir: dir, Logger: slog.New(slog.DiscardHandler)}, f, s)
+	permit.Obey(base.Config{JS: w.js, Bucket: "test", Log: w.bucket, Dir: dir, Logger: slog.New(slog.DiscardHandler)}, f, s)
 	return f
 }
 
@@ -106,7 +107,7 @@ func TestFleetPermitCoversOneRestoreOfABackup(t *testing.T) {
 	testkit.Must(t, err)
 	entry, err := permits.Get(testkit.Context(t), "adopt-log")
 	testkit.Must(t, err)
-	var permit heal.Permit
+	var permit permit.Permit
 	testkit.Must(t, json.Unmarshal(entry.Value(), &permit))
 	info, err := w.bucket.Info(testkit.Context(t))
 	testkit.Must(t, err)

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/typedfold/fold/internal/sys/shell"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/fleet"
 )
 

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 )
 
 // hinted returns the arguments of the first command in backquotes.

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/typedfold/fold/internal/cli"
-	"github.com/typedfold/fold/internal/sys/owner"
+	"github.com/typedfold/fold/internal/sys/fileowner"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/artifact/transport"
@@ -61,7 +61,7 @@ func (p *program) importFrom(ctx context.Context, f *importFlags, from string, p
 	if f.generation != "" && (f.bucket != "" || f.asked() && !inNATS(from)) {
 		return cli.Usage("leave out --bucket, --context and --server", "--generation imports that generation without checking the bucket")
 	}
-	heir := owner.HeirOf(f.to)
+	heir := fileowner.HeirOf(f.to)
 	done, err := f.take(ctx, p.env, from, prog)
 	if err != nil {
 		return err

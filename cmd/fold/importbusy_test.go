@@ -21,11 +21,9 @@ func TestImportFromABusyBucket(t *testing.T) {
 		config natskv.BucketConfig
 		want   int
 	}{
-		"a max age": {natskv.BucketConfig{MaxAge: time.Hour}, cli.ExitOK},
-		"TTLs and NoTTLs": {
-			natskv.BucketConfig{MaxAge: time.Hour, MessageTTL: natskv.Required, NoTTLs: true}, cli.ExitOK,
-		},
-		"TTLs": {natskv.BucketConfig{MaxAge: time.Hour, MessageTTL: natskv.Required}, cli.ExitFailed},
+		"a max age":       {natskv.BucketConfig{MaxAge: time.Hour}, cli.ExitOK},
+		"and unused TTLs": {natskv.BucketConfig{MaxAge: time.Hour, MessageTTL: natskv.Required}, cli.ExitOK},
+		"only TTLs":       {natskv.BucketConfig{MessageTTL: natskv.Required}, cli.ExitFailed},
 		"and a size limit": {
 			natskv.BucketConfig{MaxAge: time.Hour, MaxBytes: 1 << 20, DiscardOld: true}, cli.ExitFailed,
 		},

@@ -156,8 +156,7 @@ func (p *program) readSample(ctx context.Context, f *inferFlags, args []string, 
 			sample.Add(infer.Entry{Key: e.Key, Value: e.Value})
 		}
 		info, err := b.Info(ctx)
-		policy := eviction.Of(info.Retention)
-		f.schema.Expires = policy.ByAge() || policy.ByTTL()
+		f.schema.Expires = eviction.Of(info.Retention).Bounded()
 		return err
 	})
 }

@@ -16,10 +16,10 @@ func TestDocumentOfInfer(t *testing.T) {
 	w.raw(t, "flag.prod.a", `{"on":true}`)
 	w.raw(t, "flag.dev.b", `{"on":false}`)
 	w.raw(t, "flag.prod.cut", `{"secret"`)
-	page, err := os.ReadFile("../../docs/reference/infer.md")
+	page, err := os.ReadFile("../../docs/guides/adopting.md")
 	testkit.Must(t, err)
 	report := succeeds(t, nil, "schema", "infer", "--bucket", "test", "--server", w.srv.URL()).err
 	if !strings.Contains(string(page), "```text"+report+"```") {
-		t.Errorf("the reference should show%s", report)
+		t.Errorf("the guide should show%s", report)
 	}
 }

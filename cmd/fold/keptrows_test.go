@@ -13,7 +13,7 @@ import (
 	adminv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/admin/v1"
 	admin "github.com/typedfold/fold/internal/testkit/foldtest/gen/admin/v1/adminv1fold"
 	"github.com/typedfold/fold/internal/testkit/nodetest"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -42,6 +42,7 @@ func newKeptWorld(t *testing.T, apps int, scopes ...string) *keptWorld {
 	for _, scope := range scopes {
 		onTest := func(c *fold.Config) { c.BucketName = "test" }
 		db := testkit.Value(fold.Open(testkit.Context(t), nodetest.Connect(t, w.srv), t.TempDir(), admin.Admin,
+			fold.KeepEvictedRows(),
 			onTest, fold.Scope(scope), nodetest.Log(t), nodetest.NoBallast))
 		t.Cleanup(func() { testkit.Must(t, db.Close()) })
 		testkit.Eventually(t, "the node has no doubt", func() bool { return db.Status().Owed == "" })

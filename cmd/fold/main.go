@@ -9,7 +9,7 @@ import (
 )
 
 func main() {
-	p := &program{env: os.Getenv, stdin: os.Stdin, Program: cli.Program{Stdout: os.Stdout, Stderr: os.Stderr}, progressAfter: cli.ProgressInterval}
+	p := &program{env: os.Getenv, stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, progressAfter: cli.ProgressInterval}
 	p.keyboard, p.screen = terminal(os.Stdin), terminal(os.Stdout) != nil && os.Getenv("TERM") != "dumb"
 	p.Width = cli.TerminalWidth(os.Stdout, os.Getenv)
 	os.Exit(cli.Main(p.run))

@@ -86,8 +86,7 @@ func readContext(path string, env func(string) string) (c natsContext, err error
 	}
 	var all map[string]any
 	if err := cmp.Or(json.Unmarshal(text, &c), json.Unmarshal(text, &all)); err != nil {
-		var syntax *json.SyntaxError
-		if errors.As(err, &syntax) { // its text may quote a part of a password
+		if syntax, ok := errors.AsType[*json.SyntaxError](err); ok { // its text may quote a part of a password
 			return c, fmt.Errorf("%s: invalid JSON at byte %d", path, syntax.Offset)
 		}
 		return c, fmt.Errorf("%s: %w", path, err)

@@ -20,7 +20,7 @@ import (
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/foldhttp"
 	"github.com/typedfold/fold/runtime/kv"
@@ -234,7 +234,7 @@ func TestARefusedRestoreContinuesAfterAnExport(t *testing.T) {
 func sampleReport(n int, second int64) *foldhttp.Report {
 	r := &foldhttp.Report{Time: time.Unix(second, 0), Host: "\x1b[2J"}
 	for i := range n {
-		r.Folds = append(r.Folds, foldhttp.FoldReport{Name: fmt.Sprint("f", i), Status: runtime.Status{State: runtime.StateLive, Updates: uint64(70 * second)}})
+		r.Folds = append(r.Folds, foldhttp.FoldReport{Name: fmt.Sprint("f", i), State: runtime.StateLive, Updates: uint64(70 * second)})
 	}
 	last := &r.Folds[n-1]
 	last.State, last.NotReady, last.Problems = runtime.StateStuck, "stuck", []foldhttp.Problem{{Text: "key\n\x1b[2J" + strings.Repeat("界", 99), Hint: "wait"}}

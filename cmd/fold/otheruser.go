@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"github.com/typedfold/fold/internal/store/layout"
-	"github.com/typedfold/fold/internal/sys/owner"
+	"github.com/typedfold/fold/internal/sys/fileowner"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/store"
 	"github.com/typedfold/fold/runtime/store/logstore"
@@ -17,7 +17,7 @@ import (
 // Only its owner can open a store's file. So a command must leave no file of its own user in the store of another.
 
 // handOver gives a new store to the heir, if there is one. A failure is only a warning, since root can use the store.
-func (p *program) handOver(heir *owner.Heir, path string) {
+func (p *program) handOver(heir *fileowner.Heir, path string) {
 	if heir == nil {
 		return
 	}
@@ -58,7 +58,7 @@ func openForExport(path, kind, to string) (_ store.Store, err error) {
 }
 
 func isOfAnotherUser(path string) bool {
-	_, other := owner.Other(path)
+	_, other := fileowner.Other(path)
 	return other
 }
 
@@ -88,7 +88,7 @@ func openCopy(path, dir string) (store.Store, error) {
 		if from == path {
 			to = filepath.Join(dir, logstore.ExportName)
 		}
-		if err := owner.CopyFile(from, to); err != nil { // it syncs the copy, which an export may link
+		if err := fileowner.CopyFile(from, to); err != nil { // it syncs the copy, which an export may link
 			return nil, err
 		}
 	}

@@ -41,11 +41,11 @@ func TestResultIsPrintedAtTheEnd(t *testing.T) {
 			for _, fails := range []error{nil, errors.New("the reader is gone")} {
 				var errs bytes.Buffer
 				writes := 0
-				p := &program{env: os.Getenv, progressAfter: time.Minute, Program: cli.Program{Stderr: &errs, Stdout: sink(func(b []byte) (int, error) {
+				p := &program{env: os.Getenv, progressAfter: time.Minute, Stderr: &errs, Stdout: sink(func(b []byte) (int, error) {
 					writes++
 					empty(t, scratch)
 					return len(b), fails
-				})}}
+				})}
 				code := p.run(testkit.Context(t), args)
 				if want := map[bool]int{true: cli.ExitOK, false: cli.ExitFailed}[fails == nil]; code != want || writes != 1 {
 					t.Errorf("%q: code %d after %d writes: %s", args, code, writes, &errs)

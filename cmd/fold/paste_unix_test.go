@@ -147,7 +147,7 @@ func TestRevertNamesDeletedRowsBeforeItAsks(t *testing.T) {
 	w.remove(t, "route.t.b", "route.t.c")
 	w.awaitAll(t, f)
 	var out bytes.Buffer
-	p := &program{env: func(string) string { return "" }, Program: cli.Program{Stdout: &out, Stderr: &out}, progressAfter: time.Hour}
+	p := &program{env: func(string) string { return "" }, Stdout: &out, Stderr: &out, progressAfter: time.Hour}
 	p.keyboard = strings.NewReader("n\n")
 	p.run(testkit.Context(t), []string{"revert", path, "--to=3", "--server", w.srv.URL()})
 	holdsAll(t, out.String(), "2 deleted rows come back: route.t.b, route.t.c\n", "not confirmed")

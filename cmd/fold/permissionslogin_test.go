@@ -176,11 +176,11 @@ func TestPermissionsThatDoNotFitAreNamed(t *testing.T) {
 
 // requestsTo returns what a client can ask of a stream. A consumer or a key has the name of an allowed stream.
 func requestsTo(stream string) (all []string) {
-	for _, verb := range strings.Fields(`STREAM.CREATE STREAM.UPDATE STREAM.INFO STREAM.DELETE STREAM.PURGE STREAM.SNAPSHOT STREAM.RESTORE
+	for verb := range strings.FieldsSeq(`STREAM.CREATE STREAM.UPDATE STREAM.INFO STREAM.DELETE STREAM.PURGE STREAM.SNAPSHOT STREAM.RESTORE
 		STREAM.MSG.GET STREAM.MSG.DELETE STREAM.PEER.REMOVE STREAM.LEADER.STEPDOWN DIRECT.GET CONSUMER.CREATE CONSUMER.LIST`) {
 		all = append(all, verb+"."+stream)
 	}
-	for _, verb := range strings.Fields("CREATE DURABLE.CREATE INFO DELETE PAUSE MSG.NEXT LEADER.STEPDOWN") {
+	for verb := range strings.FieldsSeq("CREATE DURABLE.CREATE INFO DELETE PAUSE MSG.NEXT LEADER.STEPDOWN") {
 		all = append(all, "CONSUMER."+verb+"."+stream+".KV_edge")
 	}
 	return append(all, "CONSUMER.CREATE."+stream+".KV_edge.a.b", "DIRECT.GET."+stream+".KV_edge")

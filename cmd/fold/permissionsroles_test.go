@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -20,7 +21,7 @@ import (
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/fleet"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -47,7 +48,7 @@ func TestServersRunEachRole(t *testing.T) {
 				ctx, js := testkit.Context(t), u.connect(t, p)
 				err := u.work(ctx, t, js, admin)
 				if u.without == "" {
-					if err := cmp.Or(err, js.Conn().FlushWithContext(ctx), js.Conn().LastError()); err != nil {
+					if err := cmp.Or(err, js.Conn().FlushWithContext(ctx), lastError(js.Conn())); err != nil {
 						t.Fatal(err)
 					}
 					u.checkLimits(ctx, t, js)
@@ -60,6 +61,15 @@ func TestServersRunEachRole(t *testing.T) {
 			})
 		}
 	})
+}
+
+// lastError leaves out the denial of a writer's one look for markers of evicted rows, which needs the role node.
+func lastError(nc *nats.Conn) error {
+	err := nc.LastError()
+	if err != nil && regexp.MustCompile(`\.STREAM\.INFO\.KV_writer\w*-fleet"`).MatchString(err.Error()) {
+		return nil
+	}
+	return err
 }
 
 // roleUsers returns the users to test, and their entries for a server's configuration.
@@ -245,7 +255,7 @@ func (u roleUser) follow(ctx context.Context, t *testing.T, b *natskv.Bucket, nc
 	if err := cmp.Or(err, admin.FlushWithContext(ctx), nc.FlushWithContext(ctx)); err != nil {
 		return err
 	}
-	if err := nc.LastError(); err != nil && u.without == "" { // a reconnect clears it
+	if err := lastError(nc); err != nil && u.without == "" { // a reconnect clears it
 		return err
 	}
 	if err := nc.ForceReconnect(); err != nil {

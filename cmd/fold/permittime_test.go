@@ -4,9 +4,10 @@ import (
 	"log/slog"
 	"testing"
 
-	"github.com/typedfold/fold/internal/node/heal"
+	"github.com/typedfold/fold/internal/node/base"
+	"github.com/typedfold/fold/internal/node/permit"
 	"github.com/typedfold/fold/internal/testkit"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/repair"
 )
 
@@ -31,7 +32,7 @@ func TestALateNodesPermitHasTheTimeOfTheCommand(t *testing.T) {
 				f := w.serveStore(t, s, runtime.Options{KeepRetrying: true})
 				dir = t.TempDir() // the fold would remove a permit in its store
 				discard := slog.New(slog.DiscardHandler)
-				heal.ObeyPermits(heal.Config{JS: w.js, Bucket: "test", Log: w.bucket, Dir: dir, Logger: discard}, f, s)
+				permit.Obey(base.Config{JS: w.js, Bucket: "test", Log: w.bucket, Dir: dir, Logger: discard}, f, s)
 			}
 
 			var permit repair.Permit

@@ -15,7 +15,7 @@ import (
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/kv/bucket"
-	"github.com/typedfold/fold/internal/sys/owner"
+	"github.com/typedfold/fold/internal/sys/fileowner"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -99,13 +99,13 @@ func (p *program) fail(_ *cobra.Command, err error) int {
 	case errors.Is(err, errSuperseded):
 		return exitSuperseded
 	}
-	err = owner.Explain(err)
+	err = fileowner.Explain(err)
 	hint := ""
 	var h interface{ Hint() string }
 	if errors.As(err, &h) {
 		hint = p.directAll(h.Hint())
 	}
-	if denied, ok := errors.AsType[*owner.DeniedError](err); ok { // the errors around it guess at other causes
+	if denied, ok := errors.AsType[*fileowner.DeniedError](err); ok { // the errors around it guess at other causes
 		hint = denied.Hint()
 	}
 	if errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS) {

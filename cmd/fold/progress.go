@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/cli"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 )
 

@@ -321,7 +321,7 @@ func TestRecoverOnABucketThatHasEvicted(t *testing.T) {
 	f := newLossFleet(t, natskv.BucketConfig{MaxAge: 4 * time.Second}, natstest.Options{})
 	keeper := f.add("keeper", "", fold.Artifacts())
 	otherDir := t.TempDir()
-	nodetest.Open(t, f.srv, otherDir, nodetest.NoBallast, fold.Join("other-tables", nil))
+	nodetest.Open(t, f.srv, otherDir, nodetest.NoBallast, fold.KeepEvictedRows(), fold.Join("other-tables", nil))
 	f.set("evicted", "a.1", "a.2", "b.1")
 	testkit.Eventually(t, "the bucket evicts the rows", func() bool {
 		return testkit.Value(f.bucket.Info(t.Context())).Messages == 0

@@ -62,6 +62,7 @@ func (f *lossFleet) start(n *lossNode) {
 	ctx := testkit.Context(f.t)
 	nc := testkit.Value(fold.Connect(ctx, n.url, nodetest.LogErrors(f.t)))
 	f.t.Cleanup(nc.Close)
+	options = append(options, fold.KeepEvictedRows())
 	n.db = testkit.Value(fold.Open(ctx, nc, n.dir, ft.Test, append(options, n.options...)...))
 	f.t.Cleanup(func() { f.stop(n) })
 }

@@ -22,7 +22,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/internal/testkit/nodetest"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/foldhttp"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -93,7 +93,7 @@ func TestConfirmRefusesTheStalerNode(t *testing.T) {
 	b.doubt(staler, further)
 	staler.awaitRoster(t)
 	further.awaitRoster(t)
-	b.awaitArtifact(further)
+	b.awaitConfirmable(further)
 
 	for _, flag := range []string{"--dry-run", "--yes"} {
 		out := b.expectAs(t, observer, cli.ExitFailed, "confirm", staler.dir, flag)
@@ -121,6 +121,9 @@ func TestConfirmRefusesTheStalerNode(t *testing.T) {
 	out := b.expectAs(t, observer, cli.ExitOK, "confirm", further.dir, "--yes")
 	holdsAll(t, out, "with staler")
 	holdsNone(t, out, "warning")
+	testkit.Must(t, staler.Close())
+	staler.isMute = false
+	b.start(staler)
 	b.wantSure(staler, further)
 	if testkit.Value(staler.Tables.Site.Has(ctx, revoked)) {
 		t.Error("the staler node still has the deleted row")

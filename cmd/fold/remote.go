@@ -164,8 +164,6 @@ func (f *logFlags) live(ctx context.Context, env func(string) string, all []tran
 		return nil, nil
 	}
 
-	// On a bucket that allows TTLs, only a node with NoTTLs records an age limit.
-	f.noTTLs = len(all) > 0 && all[0].Manifest.Log.AgeLimit > 0
 	log, err := f.connect(ctx, env, bucketOf(all), prog)
 	if err != nil {
 		return nil, err

@@ -9,9 +9,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/typedfold/fold/internal/cli"
-	"github.com/typedfold/fold/internal/node/place"
+	"github.com/typedfold/fold/internal/follow/follower"
+	kvbucket "github.com/typedfold/fold/internal/kv/bucket"
+	"github.com/typedfold/fold/internal/node/permit"
+	"github.com/typedfold/fold/internal/node/storedir"
 	"github.com/typedfold/fold/internal/store/layout"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -32,8 +36,8 @@ func (p *program) repairVerb() *cobra.Command {
 		Long: `Open a node's store read-only and check whether the node can resume from its cursor. If it can't,
 simulate its repair without changing the store or the bucket.
 
-Pass the repair options that the node runs with. The exit code is 0 if the node would continue, 1 if it would
-refuse or the check failed, 2 for a usage error, and 3 if the server is unreachable.`,
+The defaults are those of fold.Open; pass any other repair options that the node runs with. The exit code is 0 if the
+node would continue, 1 if it would refuse or the check failed, 2 for a usage error, and 3 if the server is unreachable.`,
 		Args: cli.Args(0, 1, "fold repair DIR --explain"),
 		RunE: func(c *cobra.Command, args []string) error {
 			p.JSON = f.json
@@ -43,7 +47,7 @@ refuse or the check failed, 2 for a usage error, and 3 if the server is unreacha
 				}
 				f.dir = args[0]
 			}
-			f.dir = place.Find(c.Context(), f.dir)
+			f.dir = storedir.Find(c.Context(), f.dir)
 			return p.repair(c.Context(), f)
 		},
 	}
@@ -52,7 +56,8 @@ refuse or the check failed, 2 for a usage error, and 3 if the server is unreacha
 	c.Flags().StringVar(&f.dir, "dir", "", "the `store`, in place of DIR")
 	c.Flags().StringVar(&f.store, "store", storeAuto, "the store's `kind`: auto, pebble or log")
 	c.Flags().StringVar(&f.bucket, "bucket", "", "the bucket's `name` (default the one recorded in the store)")
-	c.Flags().StringVar(&f.mode, "mode", runtime.RepairAuto.String(), "the repair `mode`: auto, continue, relist, restore or off")
+	c.Flags().StringVar(&f.mode, "mode", runtime.RepairContinue.String(),
+		"the repair `mode`: continue, auto, relist, restore or off")
 	c.Flags().StringArrayVar(&f.artifacts, "artifact", nil,
 		"`folder` of an artifact to restore from; may be given more than once")
 	c.Flags().BoolVar(&f.adopt, "adopt-new-log", false, "follow a bucket that was re-created, restored or lost writes")
@@ -150,9 +155,22 @@ func (p *program) explain(ctx context.Context, f *repairFlags, s store.Store, o 
 		return nil, err
 	}
 	prog.step("querying the bucket")
+	// The wrapper below hides that from Explain.
+	if err := follower.RecallTTLs(s, kvbucket.SeenTTLOf(bucket)); err != nil {
+		return nil, err
+	}
+	o.AdoptNewLog = o.AdoptNewLog || hasFleetPermit(ctx, conn, bucket, s)
 	x, err := runtime.Explain(ctx, watchedBucket{Bucket: bucket, p: prog}, s, runtime.ExplainOptions{Repair: o, Audit: f.audit})
 	if err != nil {
 		return nil, fmt.Errorf("bucket %q: %w", name, err)
 	}
 	return x, nil
+}
+
+// hasFleetPermit reports whether the fleet's permit lets the node of a store follow a changed bucket.
+func hasFleetPermit(ctx context.Context, conn *natskv.Conn, bucket *natskv.Bucket, s store.Store) bool {
+	facts, factsErr := layout.FactsOf(s)
+	js, jsErr := conn.JetStream()
+	log, err := bucket.Info(ctx)
+	return errors.Join(factsErr, jsErr, err) == nil && permit.Exists(ctx, js, facts.Cursor, facts.Log, log)
 }

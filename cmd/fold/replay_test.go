@@ -14,7 +14,7 @@ import (
 	tallyv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
 	tf "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
 	"github.com/typedfold/fold/internal/testkit/novatest"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/foldhttp"
 )
 
@@ -40,7 +40,7 @@ func TestVerbsOnAProjection(t *testing.T) {
 	var clock atomic.Uint64
 	p, err := tf.ProjectHits(testkit.Context(t), tf.NewHitsStream(c, addr), s, func(tx *tf.HitsTx, r tf.HitsRecord) error {
 		return tx.Page.Put(&tallyv1.Page{Id: r.Value.Page, Hits: clock.Load() * uint64(r.Value.Page)})
-	}, runtime.ProjectionOptions{Options: runtime.Options{Logger: slog.New(slog.DiscardHandler)}})
+	}, runtime.ProjectionOptions{Logger: slog.New(slog.DiscardHandler)})
 	ok(err)
 	defer func() { ok(p.Close()) }()
 	_, err = p.Decide(testkit.Context(t), func(tf.HitsView) ([]*tallyv1.Hit, error) { return []*tallyv1.Hit{{}, {Page: 7}}, nil })

@@ -15,12 +15,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/typedfold/fold/internal/cli"
-	"github.com/typedfold/fold/internal/fold/gate"
 	"github.com/typedfold/fold/internal/fold/journal"
+	"github.com/typedfold/fold/internal/fold/write/gate"
 	"github.com/typedfold/fold/internal/row/index"
 	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/internal/sys/shell"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -194,19 +194,15 @@ func (p *program) revert(ctx context.Context, f *revertFlags, path string, table
 func (p *program) admitRevert(
 	ctx context.Context, f *revertFlags, tables codecs, x *pair, plan *journal.Plan,
 ) (*gate.Parts, error) {
-	origin, err := x.bucket.Origin(ctx)
-	if err != nil {
-		return nil, err
-	}
+	var err error
 	if len(tables.own) == 0 && !f.allowDuplicates {
-		if tables.own, err = p.indexedTables(ctx, x); err != nil {
+		if tables.own, err = p.indexedTables(ctx, x, ""); err != nil {
 			return nil, err
 		}
 	}
-	nodes := &keptRows{conn: x.conn, bucket: origin, named: x.bucket, writes: true}
-	rows := &askedRows{gateFlags: f.gateFlags, nodes: nodes, warn: p.printWarning}
-	for _, t := range tables.own {
-		nodes.tables = append(nodes.tables, t.Schema)
+	rows, err := p.rowsOf(ctx, x, f.gateFlags, tables)
+	if err != nil {
+		return nil, err
 	}
 	ops := plan.Ops(func(key string) (*rowcodec.Table, *index.Table) {
 		t := tables.find(key)
@@ -216,9 +212,19 @@ func (p *program) admitRevert(
 	return rows.parts(ops, strconv.Quote, 0), err
 }
 
-// indexedTables returns the tables for which the store has indexes, from the schema of the working directory. It warns
-// if there is no such schema, since an index of the store may be unique.
-func (p *program) indexedTables(ctx context.Context, x *pair) (all []*rowcodec.Table, _ error) {
+// rowsOf returns the rows against which the gate checks the writes to a pair's bucket.
+func (p *program) rowsOf(ctx context.Context, x *pair, f gateFlags, tables codecs) (*askedRows, error) {
+	origin, err := x.bucket.Origin(ctx)
+	nodes := &runningNodes{conn: x.conn, bucket: origin, named: x.bucket, writes: true}
+	for _, t := range tables.own {
+		nodes.tables = append(nodes.tables, t.Schema)
+	}
+	return &askedRows{gateFlags: f, nodes: nodes, warn: p.printWarning}, err
+}
+
+// indexedTables returns the tables for which the store has indexes, from the schema at a path or the default one. It
+// warns if there is no such schema, since an index of the store may be unique.
+func (p *program) indexedTables(ctx context.Context, x *pair, schema string) (all []*rowcodec.Table, _ error) {
 	indexed, marks := map[string]bool{}, store.WithPrefix(store.MetaKey(store.MetaIndex))
 	err := store.Each(ctx, x.store, marks, func(it store.Iterator) (bool, error) {
 		if message, _, ok := store.ParseIndexMark(it.Key()); ok {
@@ -230,7 +236,10 @@ func (p *program) indexedTables(ctx context.Context, x *pair) (all []*rowcodec.T
 		return nil, err
 	}
 
-	s, err := p.loadSchema(ctx, &tableFlags{})
+	s, err := p.loadSchema(ctx, &tableFlags{schema: schema})
+	if err != nil && schema != "" {
+		return nil, err
+	}
 	if err != nil {
 		p.printWarning("unique values are not checked; give the folder of your proto files with --schema")
 		return nil, nil

@@ -23,13 +23,12 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/foldhttp"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -195,7 +194,7 @@ func TestServersRevert500Routes(t *testing.T) {
 			})
 		}
 		var out, errs bytes.Buffer
-		p := &program{env: func(string) string { return "" }, Program: cli.Program{Stdout: &out, Stderr: &errs}, progressAfter: time.Hour, keyboard: onRead(meanwhile)}
+		p := &program{env: func(string) string { return "" }, Stdout: &out, Stderr: &errs, progressAfter: time.Hour, keyboard: onRead(meanwhile)}
 		code := p.run(testkit.Context(t), []string{"revert", path, "route.", "--to", before.Format(time.RFC3339Nano), "--json", "--server", url})
 		writer.Wait()
 		var r revertResult
@@ -245,7 +244,7 @@ func TestRevertOfAFencedBucket(t *testing.T) {
 	w.awaitAll(t, f)
 	holdsAll(t, w.expect(t, 2, "revert", path, "--to=3", "-y"), "--fencing-token")
 	var out bytes.Buffer
-	p := &program{env: func(string) string { return "" }, Program: cli.Program{Stdout: &out, Stderr: &out}, progressAfter: time.Hour,
+	p := &program{env: func(string) string { return "" }, Stdout: &out, Stderr: &out, progressAfter: time.Hour,
 		keyboard: onRead(func() { w.expect(t, 0, "fence", "test", "next") })}
 	if code := p.run(testkit.Context(t), []string{"revert", path, "--to=3", "--fencing-token=owner", "--server", w.srv.URL()}); code == 0 {
 		t.Errorf("a replaced token wrote:\n%s", &out)

@@ -95,7 +95,7 @@ func (f *revertFlags) again(cursor uint64) *revertFlags {
 }
 
 func revisionFlag(revision uint64) pointFlag {
-	return pointFlag{Point: protocol.Point{Revision: revision}, set: true}
+	return pointFlag{Revision: revision, set: true}
 }
 
 // revertCommand returns the command with the flags f, in backquotes.

@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"regexp"
 	"strings"
 	"testing"
@@ -54,17 +53,17 @@ func (w *rowWorld) hasKeyOnceReady(db *accessDB, path string, want bool) {
 	}
 }
 
-// TestRevokingGuide runs the commands of docs/guides/revoking.md, while one of two nodes has a wrong password.
+// TestRevokingGuide runs the commands of "Revoking access" in docs/guides/secrets.md, while one of two nodes has a
+// wrong password.
 func TestRevokingGuide(t *testing.T) {
 	t.Parallel()
 	srv := natstest.New(t, natstest.Options{Tune: func(o *server.Options) { o.Username, o.Password = "app", "right" }})
 	w := &rowWorld{t: t, env: map[string]string{
 		"NATS_URL": "nats://app:right@" + srv.Addr(), "FOLD_SCHEMA": "testdata/revoking",
 	}}
-	guide, err := os.ReadFile("../../docs/guides/revoking.md")
-	testkit.Value(guide, err)
-	commands := regexp.MustCompile(`(?m)^fold (.*)$`).FindAllStringSubmatch(strings.ReplaceAll(string(guide), "'", ""), -1)
-	output := regexp.MustCompile("(?s)```text\n(.*?)```").FindStringSubmatch(string(guide))
+	guide := sectionOfGuide(t, "secrets.md", "Revoking access")
+	commands := regexp.MustCompile(`(?m)^fold (.*)$`).FindAllStringSubmatch(strings.ReplaceAll(guide, "'", ""), -1)
+	output := regexp.MustCompile("(?s)```text\n(.*?)```").FindStringSubmatch(guide)
 	if len(commands) != 4 || output == nil {
 		t.Fatalf("the guide has the commands %q, and the output %q", commands, output)
 	}

@@ -7,7 +7,6 @@ import (
 	"github.com/charmbracelet/x/ansi"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/row/rowcodec"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	indexedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1"
@@ -57,7 +56,7 @@ func TestTablesFitTheTerminalAndStayWholeInAPipe(t *testing.T) {
 		{[]string{"bucket", "check", "test"}, "LIMIT  STATE"},
 	} {
 		holdsAll(t, run(t, env, c.args...).out, c.whole)
-		out := runProgram(t, &program{Program: cli.Program{Width: width}}, env, c.args).out
+		out := runProgram(t, &program{Width: width}, env, c.args).out
 		table, _, _ := strings.Cut(out, "\n\n")
 		for line := range strings.Lines(table) {
 			if ansi.StringWidth(line) > width || strings.Contains(line, c.whole) {
@@ -83,7 +82,7 @@ func TestLogShowsTheDifferenceBetweenValuesThatItCuts(t *testing.T) {
 				option (fold.v1.table) = {bucket: "test", key: "route.{tenant}.{domain}"};
 				string tenant = 1; string domain = 2; string node_id = 3 `+options+`;
 			}`)
-		p := &program{Program: cli.Program{Width: width}}
+		p := &program{Width: width}
 		return runProgram(t, p, nil, []string{"log", path, "--schema", dir}).out
 	}
 

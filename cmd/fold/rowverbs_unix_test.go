@@ -92,7 +92,7 @@ func (w *rowWorld) expect(command string, code int, parts ...string) string {
 		args = append(args, "{"+row)
 	}
 	var out bytes.Buffer
-	p := &program{env: func(name string) string { return w.env[name] }, Program: cli.Program{Stdout: &out, Stderr: &out}, progressAfter: time.Minute}
+	p := &program{env: func(name string) string { return w.env[name] }, Stdout: &out, Stderr: &out, progressAfter: time.Minute}
 	p.keyboard = w.keyboard
 	if got := p.run(testkit.Context(w.t), args); got != code {
 		w.t.Fatalf("fold %s: code %d, want %d\n%s", command, got, code, &out)

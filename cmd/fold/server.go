@@ -15,7 +15,7 @@ import (
 
 	"github.com/typedfold/fold/internal/cli"
 	"github.com/typedfold/fold/internal/nats/natsdial"
-	sides "github.com/typedfold/fold/internal/nats/side"
+	sides "github.com/typedfold/fold/internal/nats/sidebucket"
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
@@ -26,8 +26,6 @@ type serverFlags struct {
 	tlsFirst, noContext                        bool
 	// emptyPutIsTombstone is a flag of the verbs that read keys.
 	emptyPutIsTombstone bool
-	// noTTLs is true if the bucket's nodes are known to set BucketConfig.NoTTLs.
-	noTTLs bool
 	// author is a flag of the verbs that have labelsWrites.
 	author       string
 	labelsWrites bool
@@ -177,7 +175,7 @@ func (f *serverFlags) bind(ctx context.Context, env func(string) string, name st
 	if err != nil {
 		return conn, nil, err
 	}
-	cfg := natskv.BucketConfig{NoTTLs: f.noTTLs}
+	var cfg natskv.BucketConfig
 	if cfg.Author, err = f.label(env); err != nil {
 		return conn, nil, err
 	}

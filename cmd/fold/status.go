@@ -15,12 +15,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/typedfold/fold/internal/cli"
-	"github.com/typedfold/fold/internal/fold/owners"
+	"github.com/typedfold/fold/internal/fold/sessions"
 	"github.com/typedfold/fold/internal/follow/condition"
 	share "github.com/typedfold/fold/internal/store/progress"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/sys/human"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/foldhttp"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -203,7 +203,7 @@ func (t *target) printFold(out io.Writer, f *foldhttp.FoldReport) {
 	}
 	cli.Line(w, "  busy", busyText(f, now))
 	for _, e := range f.Elections {
-		cli.Line(w, "  election", owners.ElectionLabel(e.Name)+": "+e.Summary())
+		cli.Line(w, "  election", sessions.ElectionLabel(e.Name)+": "+e.Summary())
 	}
 	cli.Line(w, "  sessions", f.Sessions.Summary())
 	for _, r := range f.Reconcilers {

@@ -10,9 +10,9 @@ import (
 	"strings"
 
 	"github.com/typedfold/fold/internal/cli"
-	"github.com/typedfold/fold/internal/node/place"
+	"github.com/typedfold/fold/internal/node/storedir"
 	"github.com/typedfold/fold/internal/sys/container"
-	"github.com/typedfold/fold/internal/sys/owner"
+	"github.com/typedfold/fold/internal/sys/fileowner"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/repair"
 	"github.com/typedfold/fold/runtime/store"
@@ -30,7 +30,7 @@ const (
 func storeKind(path string) (string, error) {
 	info, err := os.Stat(path)
 	if err != nil {
-		return "", owner.Explain(err)
+		return "", fileowner.Explain(err)
 	}
 	switch {
 	case info.Mode().IsRegular():
@@ -40,7 +40,7 @@ func storeKind(path string) (string, error) {
 	}
 	files, err := os.ReadDir(path)
 	if err != nil {
-		return "", owner.Explain(err)
+		return "", fileowner.Explain(err)
 	}
 	for _, f := range files {
 		switch {
@@ -149,7 +149,7 @@ func findStores(ctx context.Context, use string, args []string) []string {
 	for i := range min(len(args), len(names)) {
 		switch names[i] {
 		case "DIR", "[DIR]", "DIR|URL", "A", "B":
-			args[i] = place.Find(ctx, args[i])
+			args[i] = storedir.Find(ctx, args[i])
 		}
 	}
 	return args

@@ -19,8 +19,11 @@ type tableFlags struct {
 	showSecrets    bool
 }
 
+const schemaUsage = "`path` of a folder of proto files, or of an image " +
+	"(default $FOLD_SCHEMA, or the buf workspace around this directory)"
+
 func (f *tableFlags) add(c *cobra.Command, timeout time.Duration) {
-	c.Flags().StringVar(&f.schema, "schema", "", "`path` of a folder of proto files, or of an image (default $FOLD_SCHEMA, or the buf workspace around this directory)")
+	c.Flags().StringVar(&f.schema, "schema", "", schemaUsage)
 	c.Flags().StringVar(&f.bucket, "bucket", "", "the bucket's `name` (default the one in the schema)")
 	c.Flags().BoolVar(&f.emptyPutIsTombstone, "empty-put-is-tombstone", false, "read a put without bytes as a delete, for a bucket that slipstream writes to")
 	f.serverFlags.add(c)

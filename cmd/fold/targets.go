@@ -13,11 +13,11 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/cli"
-	"github.com/typedfold/fold/internal/node/place"
+	"github.com/typedfold/fold/internal/node/storedir"
 	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/internal/row/schema"
 	share "github.com/typedfold/fold/internal/store/progress"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/foldhttp"
 	"github.com/typedfold/fold/runtime/repair"
@@ -135,7 +135,7 @@ func (t *target) read(ctx context.Context, arg string, openStopped bool) (err er
 		return err
 	}
 	dir := arg
-	arg = place.FindRunning(ctx, dir)
+	arg = storedir.FindRunning(ctx, dir)
 	t.client = foldhttp.NewClient(arg)
 	r, err := t.client.Status(ctx)
 	if err == nil {
@@ -159,12 +159,12 @@ func (t *target) read(ctx context.Context, arg string, openStopped bool) (err er
 	}
 	t.Kind, t.code = targetStore, cli.ExitFailed
 	if !openStopped {
-		t.Starting = place.Starting(dir)
+		t.Starting = storedir.Starting(dir)
 		return nil
 	}
-	t.Store, err = t.summarize(ctx, place.Find(ctx, dir))
+	t.Store, err = t.summarize(ctx, storedir.Find(ctx, dir))
 	if errors.Is(err, store.ErrLocked) {
-		if t.Starting = place.Starting(dir); t.Starting != nil {
+		if t.Starting = storedir.Starting(dir); t.Starting != nil {
 			return nil
 		}
 	}

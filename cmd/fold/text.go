@@ -9,7 +9,7 @@ import (
 	"text/tabwriter"
 
 	"github.com/typedfold/fold/internal/cli"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 )
 
 // printExplanation prints what a fold would do, and why.
@@ -35,6 +35,7 @@ func printExplanation(w io.Writer, dir string, x *runtime.Explanation, width int
 	if x.Verdict == runtime.WouldRepair {
 		cli.Line(t, "changes", changes(x.Repair))
 		cli.Line(t, "such as", strings.Join(x.Repair.Examples, ", "))
+		cli.Line(t, "unconfirmed", unlessZero(x.Repair.Unconfirmed, "row", "rows"))
 		cli.Line(t, "then", thenText(x.Repair))
 	}
 	if x.Refusal != nil {
@@ -80,8 +81,12 @@ func changes(r *runtime.RepairReport) string {
 }
 
 func thenText(r *runtime.RepairReport) string {
-	if r.Plan == "restore" {
+	switch r.Plan {
+	case "restore":
 		return "resume from revision " + r.NewCursor
+	case "continue":
+		return "re-read all current values; a node of fold.Open also asks its peers for the evicted rows, " +
+			"and with fold.Artifacts it first tries the newest artifact"
 	}
 	return "re-read all current values"
 }
@@ -98,7 +103,7 @@ func printAudit(w io.Writer, a *runtime.ExplainedAudit) {
 		return
 	}
 	text := map[runtime.AuditVerdict]string{
-		runtime.AuditNone: "none pending", runtime.AuditUnproven: "the listing may be incomplete, so only a restore from an artifact clears it",
+		runtime.AuditNone: "none pending", runtime.AuditUnproven: "the listing may be incomplete, so only a peer's rows or fold confirm clear it",
 		runtime.AuditBehind:      a.Reason,
 		runtime.AuditContradicts: "the node and the bucket contradict each other: " + a.Reason,
 	}[a.Verdict]

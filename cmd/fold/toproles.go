@@ -10,8 +10,8 @@ import (
 	"github.com/charmbracelet/x/ansi"
 
 	"github.com/typedfold/fold/internal/cli"
-	"github.com/typedfold/fold/internal/fold/owners"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/internal/fold/sessions"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/fleet"
 )
 
@@ -48,14 +48,14 @@ func electionsOf(nodes []fleet.Node) []*election {
 
 func (e *election) line(width int) string {
 	leader := "nobody"
-	if names := e.byRole[owners.Leader]; len(names) > 0 {
+	if names := e.byRole[sessions.Leader]; len(names) > 0 {
 		leader = fit(names, width/2)
-	} else if e.health == healthy { // it is of an older release, is not selected, or did not answer
+	} else if e.health == healthy { // it is not selected, or did not answer
 		leader = "an unknown node"
 	}
-	name := cli.Cell(owners.ElectionLabel(e.name))
-	line := fmt.Sprintf("leader of %s: %s; %d on standby", name, leader, len(e.byRole[owners.Standby]))
-	if names := e.byRole[owners.Unfit]; len(names) > 0 {
+	name := cli.Cell(sessions.ElectionLabel(e.name))
+	line := fmt.Sprintf("leader of %s: %s; %d on standby", name, leader, len(e.byRole[sessions.Standby]))
+	if names := e.byRole[sessions.Unfit]; len(names) > 0 {
 		line += "; can't campaign: "
 		line += fit(names, width-ansi.StringWidth(line))
 	}
@@ -98,10 +98,10 @@ func (f fleetFrame) addRoles(width int, add func(h health, format string, args .
 func rolesCell(s *runtime.Status) string {
 	names := map[string][]string{}
 	for _, e := range s.Elections {
-		names[e.Role] = append(names[e.Role], owners.ElectionLabel(e.Name))
+		names[e.Role] = append(names[e.Role], sessions.ElectionLabel(e.Name))
 	}
 	var parts []string
-	for _, role := range []string{owners.Leader, owners.Unfit, owners.Standby} {
+	for _, role := range []string{sessions.Leader, sessions.Unfit, sessions.Standby} {
 		if len(names[role]) > 0 {
 			parts = append(parts, role+": "+fit(names[role], 20))
 		}

@@ -13,7 +13,7 @@ import (
 	natsserver "github.com/nats-io/nats-server/v2/server"
 
 	"github.com/typedfold/fold/internal/cli"
-	"github.com/typedfold/fold/internal/sys/owner"
+	"github.com/typedfold/fold/internal/sys/fileowner"
 )
 
 const lockName = "LOCK"
@@ -22,14 +22,14 @@ const lockName = "LOCK"
 type dataFolder struct {
 	dir  string
 	lock io.Closer
-	heir *owner.Heir // nil unless root serves from the folder of another user
+	heir *fileowner.Heir // nil unless root serves from the folder of another user
 	log  *slog.Logger
 }
 
 // openDataFolder creates the folder if needed, and locks it.
 func openDataFolder(dir string, log *slog.Logger) (_ *dataFolder, err error) {
-	d := &dataFolder{dir: dir, heir: owner.HeirOf(dir), log: log}
-	failed := func(err error) error { return fmt.Errorf("data folder: %w", owner.Explain(err, dir)) }
+	d := &dataFolder{dir: dir, heir: fileowner.HeirOf(dir), log: log}
+	failed := func(err error) error { return fmt.Errorf("data folder: %w", fileowner.Explain(err, dir)) }
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, failed(err)
 	}

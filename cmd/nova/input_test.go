@@ -135,7 +135,7 @@ func TestControlCharactersDoNotReachATerminal(t *testing.T) {
 	w.ok(t, `{"body_text":"é\t\u001b[2J\n\u009b","headers":[{"name":"`+name+`"}]}`, "append", addr, "--format", "json")
 	onTerminal := func(args ...string) string {
 		var out output
-		p := &program{env: func(name string) string { return w.env[name] }, Program: cli.Program{Stdout: &out, Stderr: &out}, progressAfter: testkit.Patience, terminal: true}
+		p := &program{env: func(name string) string { return w.env[name] }, Stdout: &out, Stderr: &out, progressAfter: testkit.Patience, terminal: true}
 		p.run(testkit.Context(t), args)
 		return out.String()
 	}

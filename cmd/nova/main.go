@@ -10,7 +10,7 @@ import (
 )
 
 func main() {
-	p := &program{env: os.Getenv, in: os.Stdin, Program: cli.Program{Stdout: os.Stdout, Stderr: os.Stderr}, progressAfter: cli.ProgressInterval}
+	p := &program{env: os.Getenv, in: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, progressAfter: cli.ProgressInterval}
 	p.terminal = term.IsTerminal(int(os.Stdout.Fd()))
 	p.interactive = term.IsTerminal(int(os.Stdin.Fd())) && term.IsTerminal(int(os.Stderr.Fd()))
 	p.Width = cli.TerminalWidth(os.Stdout, os.Getenv)

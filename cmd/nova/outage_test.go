@@ -128,7 +128,7 @@ func TestAFollowerReportsAnOutage(t *testing.T) {
 	var out, errs output
 	ctx, stop := context.WithCancel(testkit.Context(t))
 	defer stop()
-	p := &program{env: func(string) string { return "" }, Program: cli.Program{Stdout: &out, Stderr: &errs}, progressAfter: time.Millisecond}
+	p := &program{env: func(string) string { return "" }, Stdout: &out, Stderr: &errs, progressAfter: time.Millisecond}
 	ended := make(chan int, 1)
 	go func() { ended <- p.run(ctx, []string{"read", addr, "-f", "--server", "http://" + relay.Addr()}) }()
 	w.ok(t, "a\n", "append", addr)

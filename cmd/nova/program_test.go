@@ -83,7 +83,7 @@ func startReporting(t *testing.T, after time.Duration, env map[string]string, in
 	t.Helper()
 	ctx, cancel := context.WithCancel(testkit.Context(t))
 	r := &running{stop: cancel, ended: make(chan struct{})}
-	p := &program{env: func(name string) string { return env[name] }, in: in, Program: cli.Program{Stdout: &r.out, Stderr: &r.err}, progressAfter: after}
+	p := &program{env: func(name string) string { return env[name] }, in: in, Stdout: &r.out, Stderr: &r.err, progressAfter: after}
 	go func() {
 		defer close(r.ended)
 		r.code = p.run(ctx, args)
@@ -327,7 +327,7 @@ func TestBrokenPipe(t *testing.T) {
 	w.ok(t, strings.Repeat("a line of text\n", 10_000), "append", addr)
 	for _, args := range [][]string{{"read", addr}, {"read", addr, "--follow"}, {"tail", addr, "-f"}, {"ls"}, {"token", addr}, {"read", addr, "--json"}} {
 		var errs bytes.Buffer
-		p := &program{env: func(name string) string { return w.env[name] }, Program: cli.Program{Stdout: &sink{}, Stderr: &errs}, progressAfter: testkit.Patience}
+		p := &program{env: func(name string) string { return w.env[name] }, Stdout: &sink{}, Stderr: &errs, progressAfter: testkit.Patience}
 		if code := p.run(testkit.Context(t), args); code != cli.ExitFailed {
 			t.Errorf("%q: code %d: %s", args, code, &errs)
 		}
@@ -344,7 +344,7 @@ func copyOf(env map[string]string, name, value string) map[string]string {
 func TestMistypedVerbGetsASuggestion(t *testing.T) {
 	for word, verb := range map[string]string{"apend": "append", "raed": "read", "list": "ls"} {
 		var out bytes.Buffer
-		p := &program{Program: cli.Program{Stdout: &out, Stderr: &out}}
+		p := &program{Stdout: &out, Stderr: &out}
 		code := p.run(t.Context(), []string{word, addr, "--timeout", "1s"})
 		if code != cli.ExitUsage || !strings.Contains(out.String(), "hint: did you mean nova "+verb+"?") {
 			t.Errorf("nova %s: code %d\n%s", word, code, &out)

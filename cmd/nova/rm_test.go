@@ -27,7 +27,7 @@ func TestRmAsksOnATerminal(t *testing.T) {
 	w := serve(t)
 	rm := func(ctx context.Context, terminal bool, in io.Reader, args ...string) result {
 		var out, errs output
-		p := &program{env: func(name string) string { return w.env[name] }, in: in, interactive: terminal, Program: cli.Program{Stdout: &out, Stderr: &errs}}
+		p := &program{env: func(name string) string { return w.env[name] }, in: in, interactive: terminal, Stdout: &out, Stderr: &errs}
 		code := p.run(ctx, append([]string{"rm", addr}, args...))
 		return result{code, out.String(), errs.String()}
 	}

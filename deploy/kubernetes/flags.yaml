@@ -61,7 +61,7 @@ spec:
             preStop:
               sleep: {seconds: 5} # until the Service has dropped the pod
           resources:
-            # Enough for a small program with some thousand rows. docs/reference/sizing.md has the cost of more.
+            # Enough for a small program with some thousand rows. docs/reference/stores.md has the cost of more.
             requests: {cpu: 50m, memory: 128Mi}
             limits: {memory: 128Mi}
           securityContext:

@@ -284,7 +284,7 @@ groups:
         annotations:
           summary: Fold {{ $labels.fold }} has had a pending audit for an hour, on {{ $value }} of its nodes
           nodes: *nodes
-          description: It may have missed a delete. If the bucket evicts and all nodes are affected, fold confirm ends the alert. Run it on one node, or without artifacts on each. If busy keys cause the alert under a size limit, one key that is rarely written prevents it.
+          description: It may have missed a delete. If the bucket evicts and all nodes are affected, fold confirm ends the alert. Run it on one node. If busy keys cause the alert under a size limit, one key that is rarely written prevents it.
           runbook_url: https://github.com/typedfold/fold/blob/main/docs/guides/operating.md#foldauditpending
 
       - alert: FoldNotInFleet

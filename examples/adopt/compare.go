@@ -12,7 +12,7 @@ import (
 	"github.com/typedfold/fold/examples/adopt/after"
 	"github.com/typedfold/fold/examples/adopt/before"
 	"github.com/typedfold/fold/examples/adopt/gen/flags/v1/flagsv1fold"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 )
 

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/typedfold/fold"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 
 	domainsv1 "github.com/typedfold/fold/examples/routes/gen/domains/v1"

@@ -12,7 +12,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/typedfold/fold"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 
 	"github.com/typedfold/fold/examples/routes/gen/domains/v1/domainsv1fold"
 	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
@@ -35,7 +35,7 @@ func (c controlFlags) runOnNode(
 	})
 	log := slog.New(slog.NewTextHandler(stderr, &slog.HandlerOptions{Level: slog.LevelError}))
 	auditSoon := func(c *fold.Config) { c.Repair.AuditEvery = time.Second } // hasAllRows may wait for an audit
-	db, err := fold.Open(ctx, nc, dir, schema, fold.Logger(log), auditSoon)
+	db, err := fold.Open(ctx, nc, dir, schema, fold.Logger(log), fold.KeepEvictedRows(), auditSoon)
 	if err != nil {
 		return err
 	}

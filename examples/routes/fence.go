@@ -4,7 +4,7 @@ import (
 	"errors"
 
 	"github.com/typedfold/fold/examples/routes/router"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 )
 
 // fenceError adds a command-line hint to a write that the bucket's fence rejected.

@@ -130,7 +130,7 @@ func (n node) issuer(ctx context.Context, ca *authority) (err error) {
 	is := issuer{issue: ca.issue}
 	opts := []fold.Option{createBucket, fold.Logger(n.log)}
 	onlyDomains := fold.Scope(domainsv1fold.DomainAll().String())
-	edgeOpts := append(opts, onlyDomains)
+	edgeOpts := append(opts, onlyDomains, fold.KeepEvictedRows())
 	is.domains, err = fold.Open(ctx, n.nc, filepath.Join(n.dir, "edge"), domainsv1fold.Edge, edgeOpts...)
 	if err != nil {
 		return err

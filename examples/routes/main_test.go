@@ -19,7 +19,7 @@ import (
 	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 )
 
 // served is a router that runs as the command does.
@@ -140,8 +140,7 @@ func TestControlCommands(t *testing.T) {
 		t.Errorf("put: %q", out)
 	}
 	_, err := command(t, at("put", "--create", "acme", "www.example.com", "127.0.0.1:9000")...)
-	var exists *runtime.ExistsError
-	if !errors.As(err, &exists) {
+	if _, ok := errors.AsType[*runtime.ExistsError](err); !ok {
 		t.Errorf("create of what exists: %v", err)
 	}
 	must(t, at("move", "acme", "www.example.com", "127.0.0.1:9001")...)

@@ -21,7 +21,7 @@ var errRouteChanged = errors.New("the route was deleted or moved during its prob
 func (n node) probeOrigins(ctx context.Context) error {
 	onlyRoutes := fold.Scope(routesv1fold.RouteAll().String())
 	db, err := fold.Open(ctx, n.nc, filepath.Join(n.dir, "edge"), routesv1fold.Edge,
-		onlyRoutes, createBucket, fold.Logger(n.log))
+		onlyRoutes, createBucket, fold.KeepEvictedRows(), fold.Logger(n.log))
 	if err != nil {
 		return err
 	}

@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"github.com/typedfold/fold"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 
 	"github.com/typedfold/fold/examples/routes/gen/domains/v1/domainsv1fold"

@@ -56,7 +56,8 @@ func startSample(ctx context.Context, nc *nats.Conn, dir string, log *slog.Logge
 	start("i1", func(n node, ctx context.Context) error { return n.issuer(ctx, ca) }, nil)
 
 	var domains domainsv1fold.EdgeTables
-	db, err := fold.Open(ctx, nc, dir+"/sample", routesv1fold.Edge, fold.Also(domainsv1fold.Edge, &domains), fold.Logger(log))
+	db, err := fold.Open(ctx, nc, dir+"/sample", routesv1fold.Edge, fold.Also(domainsv1fold.Edge, &domains),
+		fold.KeepEvictedRows(), fold.Logger(log))
 	if err != nil {
 		return stop, err
 	}

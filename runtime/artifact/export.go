@@ -15,7 +15,7 @@ import (
 
 	"github.com/typedfold/fold/internal/store/capability"
 	"github.com/typedfold/fold/internal/store/layout"
-	"github.com/typedfold/fold/internal/sys/owner"
+	"github.com/typedfold/fold/internal/sys/fileowner"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -57,10 +57,10 @@ type Pending struct {
 func Begin(dir string, o ExportOptions) (*Pending, error) {
 	s, err := newStage(dir, o.steps)
 	if err != nil {
-		return nil, fmt.Errorf("export to %s: %w", dir, owner.Explain(markDiskFull(err)))
+		return nil, fmt.Errorf("export to %s: %w", dir, fileowner.Explain(markDiskFull(err)))
 	}
 	p := &Pending{stage: s, created: o.Created}
-	if err := owner.Mkdir(s.new()); err != nil {
+	if err := fileowner.Mkdir(s.new()); err != nil {
 		return nil, errors.Join(p.failed(err), s.remove())
 	}
 	return p, nil
@@ -95,7 +95,7 @@ func (p *Pending) failed(err error) error {
 	if err == nil {
 		return nil
 	}
-	return fmt.Errorf("export to %s: %w", p.stage.dest, owner.Explain(markDiskFull(err)))
+	return fmt.Errorf("export to %s: %w", p.stage.dest, fileowner.Explain(markDiskFull(err)))
 }
 
 func (p *Pending) finish(ctx context.Context) (Manifest, error) {

@@ -11,7 +11,7 @@ import (
 
 	"github.com/zeebo/blake3"
 
-	"github.com/typedfold/fold/internal/sys/owner"
+	"github.com/typedfold/fold/internal/sys/fileowner"
 )
 
 // Files are hashed through a pipeline of chunkCount buffers of chunkSize bytes.
@@ -203,7 +203,7 @@ func checkNames(ctx context.Context, root *os.Root, m *Manifest) error {
 
 // openFolder opens an artifact's directory and reads its manifest. Links in it are not accepted.
 func openFolder(dir string) (_ *os.Root, _ Manifest, err error) {
-	defer func() { err = owner.ExplainArtifact(err, dir) }()
+	defer func() { err = fileowner.ExplainArtifact(err, dir) }()
 	switch i, err := os.Stat(dir); {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ENOTDIR):
 		return nil, Manifest{}, invalidFor(err, dir, "does not exist")

@@ -10,7 +10,7 @@ import (
 	"path/filepath"
 
 	"github.com/typedfold/fold/internal/sys/disk"
-	"github.com/typedfold/fold/internal/sys/owner"
+	"github.com/typedfold/fold/internal/sys/fileowner"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -104,7 +104,7 @@ func (o *Options) fits(m *Manifest, dir string) error {
 func Import(ctx context.Context, dir, dest string, o Options) (Manifest, error) {
 	m, err := importFolder(ctx, dir, dest, o)
 	if err != nil {
-		return Manifest{}, fmt.Errorf("import %s: %w", dir, owner.ExplainArtifact(markDiskFull(err), dir))
+		return Manifest{}, fmt.Errorf("import %s: %w", dir, fileowner.ExplainArtifact(markDiskFull(err), dir))
 	}
 	return m, nil
 }
@@ -133,7 +133,7 @@ func importFolder(ctx context.Context, dir, dest string, o Options) (Manifest, e
 func Verify(ctx context.Context, dir string, o Options) (Manifest, error) {
 	m, err := verify(ctx, dir, o)
 	if err != nil {
-		return Manifest{}, fmt.Errorf("verify %s: %w", dir, owner.ExplainArtifact(err, dir))
+		return Manifest{}, fmt.Errorf("verify %s: %w", dir, fileowner.ExplainArtifact(err, dir))
 	}
 	return m, nil
 }
@@ -230,7 +230,7 @@ func (in *importer) run(ctx context.Context, dest string, fill func(into *os.Roo
 }
 
 func (in *importer) fill(fill func(into *os.Root) error) error {
-	if err := owner.Mkdir(in.stage.new()); err != nil {
+	if err := fileowner.Mkdir(in.stage.new()); err != nil {
 		return err
 	}
 	into, err := os.OpenRoot(in.stage.new())
@@ -258,12 +258,12 @@ func (in *importer) take(into *os.Root, f File, write func(io.Writer) error) err
 	if err := into.MkdirAll(path.Dir(f.Path), 0o700); err != nil {
 		return err
 	}
-	owner.Inherit(filepath.Join(into.Name(), path.Dir(f.Path)))
+	fileowner.Inherit(filepath.Join(into.Name(), path.Dir(f.Path)))
 	file, err := into.OpenFile(f.Path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
 	}
-	owner.Inherit(filepath.Join(into.Name(), f.Path))
+	fileowner.Inherit(filepath.Join(into.Name(), f.Path))
 	if err := write(file); err != nil {
 		return errors.Join(err, file.Close())
 	}

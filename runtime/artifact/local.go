@@ -11,7 +11,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/typedfold/fold/internal/sys/owner"
+	"github.com/typedfold/fold/internal/sys/fileowner"
 	"github.com/typedfold/fold/runtime/repair"
 )
 
@@ -41,7 +41,7 @@ func (s *LocalSource) Candidates(ctx context.Context) ([]repair.Manifest, error)
 		return nil, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("list artifacts: %w", owner.Explain(err))
+		return nil, fmt.Errorf("list artifacts: %w", fileowner.Explain(err))
 	}
 	var found []repair.Manifest
 	for _, e := range entries {

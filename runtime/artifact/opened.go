@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 
 	"github.com/typedfold/fold/internal/store/capability"
-	"github.com/typedfold/fold/internal/sys/owner"
+	"github.com/typedfold/fold/internal/sys/fileowner"
 	"github.com/typedfold/fold/runtime/repair"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -58,12 +58,12 @@ func NewScratch(parent string) (*Scratch, error) {
 	if err != nil {
 		return nil, fmt.Errorf("scratch folder: %w", err)
 	}
-	if err := owner.MkdirAll(parent); err != nil {
-		return nil, fmt.Errorf("scratch folder: %w", owner.Explain(err))
+	if err := fileowner.MkdirAll(parent); err != nil {
+		return nil, fmt.Errorf("scratch folder: %w", fileowner.Explain(err))
 	}
 	s, err := newStage(filepath.Join(parent, stagePrefix+"none"), nil)
 	if err != nil {
-		return nil, fmt.Errorf("scratch folder: %w", owner.Explain(markDiskFull(err)))
+		return nil, fmt.Errorf("scratch folder: %w", fileowner.Explain(markDiskFull(err)))
 	}
 	return &Scratch{stage: s}, nil
 }

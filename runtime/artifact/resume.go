@@ -7,7 +7,7 @@ import (
 	"path"
 	"path/filepath"
 
-	"github.com/typedfold/fold/internal/sys/owner"
+	"github.com/typedfold/fold/internal/sys/fileowner"
 )
 
 // leastKept is the size below which a file is cheaper to download again than to skip.
@@ -41,7 +41,7 @@ func (k keptFiles) path(f File) string { return filepath.Join(string(k), f.Hash.
 
 // keep links a file of the artifact in dir into the folder.
 func (k keptFiles) keep(dir string, f File) {
-	if k != "" && f.Size >= leastKept && owner.MkdirAll(string(k)) == nil {
+	if k != "" && f.Size >= leastKept && fileowner.MkdirAll(string(k)) == nil {
 		_ = os.Link(filepath.Join(dir, f.Path), k.path(f))
 	}
 }
@@ -57,7 +57,7 @@ func (k keptFiles) reuse(ctx context.Context, dir string, f File) *os.File {
 	}
 	h, err := copyHashed(ctx, io.Discard, file, f.Size)
 	sound := err == nil && h == f.Hash && atEnd(file) == nil
-	if sound && owner.MkdirAll(filepath.Join(dir, path.Dir(f.Path))) == nil &&
+	if sound && fileowner.MkdirAll(filepath.Join(dir, path.Dir(f.Path))) == nil &&
 		os.Link(k.path(f), filepath.Join(dir, f.Path)) == nil {
 		return file
 	}

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/sys/disk"
-	"github.com/typedfold/fold/internal/sys/owner"
+	"github.com/typedfold/fold/internal/sys/fileowner"
 )
 
 // A staging directory's name starts with stagePrefix. It contains a lock file, held by its process,
@@ -120,7 +120,7 @@ func tryStage(parent string) (*stage, error) {
 	if err != nil {
 		return nil, err
 	}
-	owner.Inherit(dir)
+	fileowner.Inherit(dir)
 	lock, err := takeLock(dir, true)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -145,7 +145,7 @@ func takeLock(stage string, wait bool) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	owner.Inherit(filepath.Join(stage, stageLock))
+	fileowner.Inherit(filepath.Join(stage, stageLock))
 	got, err := flock(f, wait)
 	if err == nil && got {
 		if got, err = disk.StillNamed(root, name, f); err == nil && !got {
@@ -308,7 +308,7 @@ func (s *stage) writeManifest(dir string, m *Manifest) error {
 	if err != nil {
 		return err
 	}
-	owner.Inherit(f.Name())
+	fileowner.Inherit(f.Name())
 	_, err = f.Write(m.raw)
 	if err == nil {
 		err = s.syncFile(f)

@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/typedfold/fold/internal/sys/owner"
+	"github.com/typedfold/fold/internal/sys/fileowner"
 )
 
 // A packed artifact is a deterministic tar stream: the manifest, then its files in order, as
@@ -115,7 +115,7 @@ func packFile(w io.Writer, name string, size int64, content func() error) error 
 // guarantees of Import. The stream is verified against m, so m must come from a trusted source.
 func Unpack(ctx context.Context, r io.Reader, m Manifest, dir string, o Options) error {
 	if err := (&importer{m: &m, o: &o, whole: true}).unpack(ctx, r, dir); err != nil {
-		return fmt.Errorf("unpack to %s: %w", dir, owner.Explain(markDiskFull(err)))
+		return fmt.Errorf("unpack to %s: %w", dir, fileowner.Explain(markDiskFull(err)))
 	}
 	return nil
 }
@@ -124,7 +124,7 @@ func Unpack(ctx context.Context, r io.Reader, m Manifest, dir string, o Options)
 // intermediate copy on disk.
 func ImportPacked(ctx context.Context, r io.Reader, m Manifest, dest string, o Options) error {
 	if err := (&importer{m: &m, o: &o}).unpack(ctx, r, dest); err != nil {
-		return fmt.Errorf("import to %s: %w", dest, owner.Explain(markDiskFull(err)))
+		return fmt.Errorf("import to %s: %w", dest, fileowner.Explain(markDiskFull(err)))
 	}
 	return nil
 }

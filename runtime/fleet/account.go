@@ -9,8 +9,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/typedfold/fold/internal/fold/restore"
-	"github.com/typedfold/fold/internal/fold/shares"
+	"github.com/typedfold/fold/internal/fold/recovery/restore"
+	"github.com/typedfold/fold/internal/fold/recovery/shares"
 	"github.com/typedfold/fold/internal/follow/core"
 	"github.com/typedfold/fold/internal/follow/follower"
 	"github.com/typedfold/fold/internal/store/capability"

@@ -9,7 +9,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/typedfold/fold/internal/fold/ahead"
+	"github.com/typedfold/fold/internal/fold/recovery/ahead"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"

@@ -7,11 +7,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/shares"
+	"github.com/typedfold/fold/internal/fold/recovery/shares"
 	"github.com/typedfold/fold/internal/kv/settle"
 	"github.com/typedfold/fold/internal/nats/natsperm"
 	"github.com/typedfold/fold/internal/testkit"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -38,7 +38,7 @@ func TestFormatOfRoster(t *testing.T) {
 	testkit.Released(t, "a node's second key in the roster", e.secondKey(), "n1=AB2")
 
 	for _, key := range []string{"n1", "n1=AB2"} {
-		stored := kv.Entry{Update: kv.Update{Op: kv.OpPut, Key: key, Value: []byte(want)}}
+		stored := kv.Entry{Op: kv.OpPut, Key: key, Value: []byte(want)}
 		if got := parseEntry(stored); got.Name != "n1" || got.Instance != "AB2" {
 			t.Errorf("key %s: read %+v, want %+v", key, got, e)
 		}
@@ -114,7 +114,7 @@ func TestFormatOfAnswers(t *testing.T) {
 }
 
 func TestFormatOfRecovery(t *testing.T) {
-	e := entry{Name: "n1", Instance: "AB2", place: place{Scope: "5c", Log: 1, InMemory: true}}
+	e := entry{Name: "n1", Instance: "AB2", Scope: "5c", Log: 1, InMemory: true}
 	releasedJSON(t, "a node's place in the roster", e,
 		`{"name":"n1","instance":"AB2","version":"","scope_sum":"5c","log":1,"in_memory":true}`)
 	testkit.Released(t, "the sum of a scope", scopeSum(testkit.Value(kv.Prefixes("b.", "a."))), "8d84c7d9008fb602")
@@ -133,7 +133,7 @@ func TestFormatOfSums(t *testing.T) {
 	testkit.Released(t, "a row's sum", fmt.Sprintf("%016x", keySum("a.b", 7, []byte("one"))), "d93f54bbcde020e9")
 
 	var a answer
-	visit := summer(request{question: question{Keys: []string{"m"}}}, &a)
+	visit := summer(request{Keys: []string{"m"}}, &a)
 	visit(storeKey("a.b"), keySum("a.b", 7, []byte("one")))
 	visit(storeKey("c"), keySum("c", 8, nil))
 	visit(storeKey("n"), keySum("n", 9, []byte("two")))

@@ -10,7 +10,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/kv/settle"
-	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/internal/nats/sidebucket"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -122,7 +122,7 @@ type head struct {
 }
 
 func headOf(end kv.LogInfo) *head {
-	h := &head{Head: settle.Head{Log: end.Created.UnixNano(), Revision: end.Last}}
+	h := &head{Log: end.Created.UnixNano(), Revision: end.Last}
 	if end.Messages > 0 && !end.LastTime.IsZero() {
 		h.UnixNano = end.LastTime.UnixNano()
 	}
@@ -153,7 +153,7 @@ func (w *waiter) confirmRoster(ctx context.Context, r *round) error {
 	if !r.hasStrict || isWhole() {
 		return nil
 	}
-	end, err := confirmEnd(ctx, w.js, w.roster.Bucket, side.Roster.Bucket(w.bucket), w.began)
+	end, err := confirmEnd(ctx, w.js, w.roster.Bucket, sidebucket.Roster.Bucket(w.bucket), w.began)
 	if err != nil {
 		return err
 	}

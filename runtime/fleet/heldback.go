@@ -4,10 +4,11 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/ahead"
+	"github.com/typedfold/fold/internal/fold/recovery/ahead"
 	"github.com/typedfold/fold/internal/follow/core"
 	"github.com/typedfold/fold/internal/follow/follower"
 	"github.com/typedfold/fold/internal/kv/settle"
@@ -65,9 +66,7 @@ func (f recovery) askAboutPermit(ctx context.Context, p ahead.Permit, instances 
 	all := map[string]*answer{}
 	for some := range slices.Chunk(instances, maxAddressed) {
 		answers, err := f.collect(ctx, q, some, some, replySilence)
-		for instance, a := range answers {
-			all[instance] = a
-		}
+		maps.Copy(all, answers)
 		if err != nil {
 			break
 		}

@@ -22,13 +22,13 @@ import (
 	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/nats/natsdial"
 	"github.com/typedfold/fold/internal/nats/natsperm"
-	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/internal/nats/sidebucket"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/sys/buildinfo"
 	"github.com/typedfold/fold/internal/sys/failure"
 	"github.com/typedfold/fold/internal/sys/pace"
 	"github.com/typedfold/fold/internal/sys/task"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -93,8 +93,8 @@ func (m Member) entry() (entry, error) {
 			return e, fmt.Errorf("label %.140q: its name must have 1 to %d bytes, and its value at most as many", name, maxLabelBytes)
 		}
 	}
-	if b, _ := json.Marshal(e); len(m.Labels) > maxLabels || len(b) > side.MaxEntryBytes-512 {
-		return e, fmt.Errorf("%d labels in %d bytes; at most %d in %d fit", len(m.Labels), len(b), maxLabels, side.MaxEntryBytes-512)
+	if b, _ := json.Marshal(e); len(m.Labels) > maxLabels || len(b) > sidebucket.MaxEntryBytes-512 {
+		return e, fmt.Errorf("%d labels in %d bytes; at most %d in %d fit", len(m.Labels), len(b), maxLabels, sidebucket.MaxEntryBytes-512)
 	}
 	return e, nil
 }
@@ -234,7 +234,7 @@ func (n *node) attempt(ctx context.Context) (task.Next, error) {
 		return next, err
 	}
 	n.extendLease(ctx, pause)
-	n.keeping.Do(func() { n.roster.set.Keep(core.Tasks(n.fold), side.Roster) })
+	n.keeping.Do(func() { n.roster.set.Keep(core.Tasks(n.fold), sidebucket.Roster) })
 	madeRoom, unswept := n.sweep(ctx, reached, pause)
 	if madeRoom && isFull(err) {
 		next = task.After(0)

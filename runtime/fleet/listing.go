@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/internal/nats/sidebucket"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -122,7 +122,7 @@ func (r *roster) begin(ctx context.Context, l *listing) error {
 		}
 		return err
 	})
-	found, err := r.set.Find(ctx, side.Roster)
+	found, err := r.set.Find(ctx, sidebucket.Roster)
 	if err == nil {
 		r.maxBytes.Store(found.Info.Config.MaxBytes)
 	}

@@ -5,11 +5,11 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/follow/core"
-	"github.com/typedfold/fold/internal/kv/parting"
+	"github.com/typedfold/fold/internal/kv/diverge"
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
-// A node of a mirror can be at the head, and lack a write that the mirror has skipped; see package parting. That is a
+// A node of a mirror can be at the head, and lack a write that the mirror has skipped; see package diverge. That is a
 // property of the mirror. So a wait has one node of each mirror compare it with the bucket, and not each node.
 
 // The values of Node.Reason for the nodes of a mirror.
@@ -18,7 +18,7 @@ const (
 	reasonUncompared = "its mirror is not compared with the bucket yet"
 )
 
-// mirror describes the mirror that a node follows. The fields are those of parting.State.
+// mirror describes the mirror that a node follows. The fields are those of diverge.State.
 type mirror struct {
 	ID       int64  `json:"id"`
 	Compared uint64 `json:"compared"`
@@ -29,7 +29,7 @@ type mirror struct {
 }
 
 // mirrorOf returns nil for nil.
-func mirrorOf(s *parting.State) *mirror {
+func mirrorOf(s *diverge.State) *mirror {
 	if s == nil {
 		return nil
 	}
@@ -59,7 +59,7 @@ func (r *responder) answerCompare(ctx context.Context, q request) {
 	r.held.Add(1)
 	r.wg.Go(func() {
 		defer r.held.Add(-1)
-		result := make(chan *parting.State, 1)
+		result := make(chan *diverge.State, 1)
 		go func() { result <- core.Parting(r.fold).Ask(ctx) }()
 		for {
 			select {

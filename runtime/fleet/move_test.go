@@ -12,7 +12,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/nats/natsperm"
-	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/internal/nats/sidebucket"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -33,18 +33,18 @@ func TestNoStepOfAMoveHidesANode(t *testing.T) {
 	natstest.Virtual(t, func(t *testing.T) {
 		w := misplaced(t)
 		refusals := 0
-		mover := side.Of(w.js, "test", func(ctx context.Context, nc *nats.Conn, m *nats.Msg) (*nats.Msg, error) {
+		mover := sidebucket.Of(w.js, "test", func(ctx context.Context, nc *nats.Conn, m *nats.Msg) (*nats.Msg, error) {
 			testkit.Must(t, w.Create(ctx)) // as a running node does
 			testkit.Must(t, w.enter(entry{Name: "running"}, false))
 			switch entries, _, err := w.roster.read(ctx); {
-			case errors.Is(err, side.ErrIncomplete):
+			case errors.Is(err, sidebucket.ErrIncomplete):
 				refusals++
 			case len(entries) != 2:
 				t.Errorf("before %s, the roster has %v: %v", m.Subject, entries, err)
 			}
 			return natsperm.Request(ctx, nc, m)
 		})
-		testkit.Must(t, mover.Fix(w.ctx, side.Roster))
+		testkit.Must(t, mover.Fix(w.ctx, sidebucket.Roster))
 		if got := w.listed(); refusals == 0 || !slices.Equal(got, []string{"cut-off", "running"}) {
 			t.Errorf("after %d refusals, the roster has %v", refusals, got)
 		}
@@ -55,14 +55,14 @@ func TestWaitFailsAfterAnInterruptedMoveUntilItIsAccepted(t *testing.T) {
 	natstest.Virtual(t, func(t *testing.T) {
 		w := misplaced(t)
 		deleted := false
-		mover := side.Of(w.js, "test", func(ctx context.Context, nc *nats.Conn, m *nats.Msg) (*nats.Msg, error) {
+		mover := sidebucket.Of(w.js, "test", func(ctx context.Context, nc *nats.Conn, m *nats.Msg) (*nats.Msg, error) {
 			if deleted {
 				return nil, nats.ErrPermissionViolation // which is not retried
 			}
 			deleted = strings.Contains(m.Subject, "STREAM.DELETE")
 			return natsperm.Request(ctx, nc, m)
 		})
-		if mover.Fix(w.ctx, side.Roster) == nil {
+		if mover.Fix(w.ctx, sidebucket.Roster) == nil {
 			t.Fatal("the move was not interrupted")
 		}
 		w.node("running", nodeConfig{})
@@ -71,7 +71,7 @@ func TestWaitFailsAfterAnInterruptedMoveUntilItIsAccepted(t *testing.T) {
 			if err == nil {
 				t.Fatalf("the wait succeeded with %v", report)
 			}
-			return errors.Is(err, side.ErrIncomplete)
+			return errors.Is(err, sidebucket.ErrIncomplete)
 		})
 		testkit.Must(t, w.roster.set.AcceptRoster(w.ctx))
 		_, err := w.WaitAll(w.ctx)
@@ -93,7 +93,7 @@ func TestARunningNodeRaisesTheRostersReplicas(t *testing.T) {
 		return err == nil
 	})
 	testkit.Eventually(t, "the roster has three replicas", func() bool {
-		found, err := w.roster.set.Find(w.ctx, side.Roster)
+		found, err := w.roster.set.Find(w.ctx, sidebucket.Roster)
 		return err == nil && found.Info.Config.Replicas == 3 && len(found.Info.Cluster.Replicas) == 2 && found.Info.State.Msgs == 1
 	})
 }

@@ -13,7 +13,7 @@ import (
 
 	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/nats/natsperm"
-	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/internal/nats/sidebucket"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -109,7 +109,7 @@ func (o *origin) lookUp(ctx context.Context) (_ *jetstream.StreamSource, err err
 		return nil, unbound
 	}
 	if unbound != nil && errors.Is(err, jetstream.ErrStreamNotFound) {
-		if err = o.api().Request(ctx, "STREAM.INFO."+side.Roster.Stream(o.bucket), nil, &info); err != nil {
+		if err = o.api().Request(ctx, "STREAM.INFO."+sidebucket.Roster.Stream(o.bucket), nil, &info); err != nil {
 			return nil, unbound
 		}
 		o.absent, info.StreamInfo = true, jetstream.StreamInfo{}
@@ -134,7 +134,7 @@ type home struct {
 }
 
 // elsewhere reports whether h is proven to be another fleet than the one with this domain and roster. Domains need not have
-// names, but two rosters that exist at the same time are of two fleets. The home of an older release is nil.
+// names, but two rosters that exist at the same time are of two fleets. h may be nil.
 func (h *home) elsewhere(domain string, roster time.Time) bool {
 	if h == nil || h.Roster.Equal(roster) {
 		return false

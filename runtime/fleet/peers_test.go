@@ -16,8 +16,8 @@ func TestADeadNodeInMemoryIsNotWaitedFor(t *testing.T) {
 	w.fill(3)
 	own := w.node("own", nodeConfig{})
 	for name, inMemory := range map[string]bool{"disk": false, "memory": true} {
-		e := entry{Name: name, Instance: strings.ToUpper(name)}
-		e.place = place{Scope: scopeSum(kv.AllKeys()), InMemory: inMemory}
+		e := entry{Name: name, Instance: strings.ToUpper(name),
+			place: place{Scope: scopeSum(kv.AllKeys()), InMemory: inMemory}}
 		testkit.Value(w.roster.Put(w.ctx, name, testkit.Value(json.Marshal(e)), kv.PutOptions{}))
 	}
 

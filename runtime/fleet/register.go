@@ -12,7 +12,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/kv/settle"
-	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/internal/nats/sidebucket"
 	"github.com/typedfold/fold/internal/sys/task"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -29,7 +29,7 @@ func (n *node) register(ctx context.Context) (*jetstream.StreamInfo, error) {
 	err = n.renew(ctx)
 	if isFull(err) && time.Now().After(n.growAfter) {
 		n.growAfter = time.Now().Add(task.DeniedRetry)
-		_ = n.roster.set.Maintain(ctx, side.Roster) // the next write shows whether it has made room
+		_ = n.roster.set.Maintain(ctx, sidebucket.Roster) // the next write shows whether it has made room
 		err = n.renew(ctx)
 	}
 	switch {
@@ -56,15 +56,15 @@ func (n *node) findRoster(ctx context.Context) (*jetstream.StreamInfo, error) {
 	if time.Now().Before(n.createAfter) {
 		find = n.roster.set.Find
 	}
-	found, err := find(ctx, side.Roster)
-	if errors.Is(err, kv.ErrBucketNotFound) || errors.Is(err, side.ErrForeign) || errors.Is(err, side.ErrNoRoom) {
+	found, err := find(ctx, sidebucket.Roster)
+	if errors.Is(err, kv.ErrBucketNotFound) || errors.Is(err, sidebucket.ErrForeign) || errors.Is(err, sidebucket.ErrNoRoom) {
 		n.created, n.written = time.Time{}, entry{}
 	}
-	if errors.Is(err, side.ErrMissing) {
+	if errors.Is(err, sidebucket.ErrMissing) {
 		if errors.Is(err, nats.ErrPermissionViolation) {
 			n.createAfter = time.Now().Add(task.DeniedPause)
 		}
-		return nil, advised{errors.New("the fleet has no roster"), n.roster.set.CreateHint(side.Roster)}
+		return nil, advised{errors.New("the fleet has no roster"), n.roster.set.CreateHint(sidebucket.Roster)}
 	}
 	if err != nil {
 		return nil, err
@@ -179,7 +179,7 @@ func (n *node) removeOwn(ctx context.Context) error {
 	for i, key := range keys {
 		reads.Go(func() { entries[i], errs[i] = n.roster.Get(ctx, key) })
 	}
-	found, notFound := n.roster.set.Find(ctx, side.Roster)
+	found, notFound := n.roster.set.Find(ctx, sidebucket.Roster)
 	reads.Wait()
 	for i, key := range keys {
 		err := errs[i]

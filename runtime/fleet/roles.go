@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/typedfold/fold/internal/fold/owners"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/internal/fold/sessions"
+	"github.com/typedfold/fold/runtime"
 )
 
 // maxElections bounds Node.Elections.
@@ -21,7 +21,7 @@ func (n *Node) addRoles(s *runtime.Status) {
 	}
 	rank := func(e runtime.ElectionStatus) int {
 		switch {
-		case e.Role == owners.Leader:
+		case e.Role == sessions.Leader:
 			return 0
 		case !e.HasLeader:
 			return 1

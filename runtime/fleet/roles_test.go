@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 )
 
 func TestRolesFitAnAnswer(t *testing.T) {

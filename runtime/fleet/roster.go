@@ -15,7 +15,7 @@ import (
 
 	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/nats/natsperm"
-	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/internal/nats/sidebucket"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -61,7 +61,7 @@ type roster struct {
 	*natskv.Bucket
 	js       jetstream.JetStream
 	api      jsapi.Client
-	set      *side.Set
+	set      *sidebucket.Set
 	listed   atomic.Pointer[listing]
 	maxBytes atomic.Int64 // as of the first listing
 	// prefetched is nil before a call of prefetch, and is closed once that has ended.
@@ -74,12 +74,12 @@ var rosterConfig = natskv.BucketConfig{AtomicPublish: natskv.Off}
 
 // roster returns the roster without contacting the server.
 func (o *origin) roster() (*roster, error) {
-	b, err := natskv.LazyBind(o.js, side.Roster.Bucket(o.bucket), rosterConfig)
+	b, err := natskv.LazyBind(o.js, sidebucket.Roster.Bucket(o.bucket), rosterConfig)
 	if err != nil {
 		return nil, err
 	}
 
-	set := side.Of(o.js, o.bucket, natsperm.Request).WithTries(o.tries, nil)
+	set := sidebucket.Of(o.js, o.bucket, natsperm.Request).WithTries(o.tries, nil)
 	return &roster{Bucket: b, js: o.js, api: o.api(), set: set}, nil
 }
 
@@ -94,7 +94,7 @@ func isFull(err error) bool {
 // mayBeFull reports whether the roster may have refused the entry of a running node.
 func (r *roster) mayBeFull(info kv.LogInfo) bool {
 	limit := r.maxBytes.Load()
-	return limit > 0 && info.Bytes+side.MaxEntryBytes > uint64(limit)
+	return limit > 0 && info.Bytes+sidebucket.MaxEntryBytes > uint64(limit)
 }
 
 // lacks reports whether the roster has said that a key has no message. It reads no value, since the bucket may be a
@@ -108,7 +108,7 @@ func (r *roster) lacks(ctx context.Context, key string) bool {
 // explain adds the context and the hint to an error of the roster. err may be nil.
 func (r *roster) explain(err error) error {
 	if errors.Is(err, kv.ErrBucketNotFound) {
-		return advised{fmt.Errorf("%w: %w", ErrNoNodes, err), "start nodes with the option fold.Join; if they may not create the roster, then " + r.set.CreateHint(side.Roster)}
+		return advised{fmt.Errorf("%w: %w", ErrNoNodes, err), "start nodes with the option fold.Join; if they may not create the roster, then " + r.set.CreateHint(sidebucket.Roster)}
 	} else if err != nil {
 		return fmt.Errorf("roster: %w", err)
 	}
@@ -118,7 +118,7 @@ func (r *roster) explain(err error) error {
 // remove removes an entry of the roster that was created at a time, unless its key has been written since. It purges, since
 // delete markers would pile up where every deployment brings new names.
 func (r *roster) remove(ctx context.Context, e entry, created time.Time) (removed bool, err error) {
-	found, err := r.set.Find(ctx, side.Roster)
+	found, err := r.set.Find(ctx, sidebucket.Roster)
 	switch {
 	case err != nil:
 		return false, err
@@ -127,7 +127,7 @@ func (r *roster) remove(ctx context.Context, e entry, created time.Time) (remove
 	case !found.Proven && e.marker:
 		return false, nil
 	case !found.Proven && e.Instance == "":
-		return false, fmt.Errorf("bucket %q: %w: no node has written its key %q", r.Name(), side.ErrForeign, e.key)
+		return false, fmt.Errorf("bucket %q: %w: no node has written its key %q", r.Name(), sidebucket.ErrForeign, e.key)
 	}
 	return r.purgeForGood(ctx, e, found.Info)
 }

@@ -13,10 +13,9 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/internal/nats/sidebucket"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	runtime "github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -111,7 +110,7 @@ func TestANodeOfALostRosterCounts(t *testing.T) {
 func TestAFleetWithoutItsBucket(t *testing.T) {
 	natstest.Virtual(t, func(t *testing.T) {
 		w := newWorld(t, natskv.BucketConfig{})
-		patient := nodeConfig{Options: runtime.Options{KeepRetrying: true}, forgetAfter: pod.forgetAfter}
+		patient := nodeConfig{KeepRetrying: true, forgetAfter: pod.forgetAfter}
 		a := w.node("a", patient)
 		testkit.Must(t, w.js.DeleteKeyValue(w.ctx, "test"))
 		w.start("late", patient)
@@ -125,7 +124,7 @@ func TestAFleetWithoutItsBucket(t *testing.T) {
 
 		testkit.Must(t, w.js.DeleteKeyValue(w.ctx, "test-fleet"))
 		testkit.Eventually(t, "the node has tried again", func() bool { return strings.Contains(a.Status().Fleet.Error, `"test" does not exist`) })
-		if err := f.Create(w.ctx); !errors.Is(err, side.ErrNoData) {
+		if err := f.Create(w.ctx); !errors.Is(err, sidebucket.ErrNoData) {
 			t.Errorf("Create returns %v", err)
 		}
 		if _, err := Open(w.ctx, w.js, "test"); !errors.Is(err, kv.ErrBucketNotFound) {
@@ -154,9 +153,9 @@ func TestAUsersBucketThatReplacesTheRosterIsLeftAlone(t *testing.T) {
 			return len(s) == 1 && s[0].Part == "roster" && strings.Contains(s[0].Error, "another program's")
 		})
 		testkit.Must(t, beats.Close())
-		w.expectOf(w.WaitAll, side.ErrForeign, "0 applied")
+		w.expectOf(w.WaitAll, sidebucket.ErrForeign, "0 applied")
 		for _, err := range []error{w.Forget(w.ctx, "c"), w.Create(w.ctx)} {
-			if !errors.Is(err, side.ErrForeign) {
+			if !errors.Is(err, sidebucket.ErrForeign) {
 				t.Errorf("got %v", err)
 			}
 		}

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/internal/nats/sidebucket"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -153,9 +153,9 @@ func TestWaitDoesNotTrustAReplacedLeaderOfAStrictRoster(t *testing.T) {
 	w.joinStrictly(n, "a")
 	w.awaitReady(n)
 	testkit.Eventually(t, "one server leads the bucket and its roster", func() bool {
-		other := leaderOf(side.Roster.Bucket("test"))
+		other := leaderOf(sidebucket.Roster.Bucket("test"))
 		if other >= 0 && other != leader {
-			_ = c.StepDown(side.Roster.Stream("test")) // the next look shows whether that has worked
+			_ = c.StepDown(sidebucket.Roster.Stream("test")) // the next look shows whether that has worked
 		}
 		return other == leader
 	})

@@ -17,7 +17,6 @@ const (
 	reasonRendering   = "its tables have the change, but Render has not finished"
 	reasonNoRender    = "Render has not been called since a restart"
 	reasonRetrying    = "Render has failed, and is being retried"
-	reasonTooOld      = "runs a release that is too old to answer"
 )
 
 // survey asks the nodes whether they serve everything up to the head, and each of the writes. Like round, it returns the

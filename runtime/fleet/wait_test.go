@@ -15,7 +15,7 @@ import (
 
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -65,7 +65,7 @@ func TestWaitSaysYesOnlyForServedWrites(t *testing.T) {
 
 		scope, err := kv.Prefixes("route.other.", "session.", "halted.")
 		testkit.Must(t, err)
-		w.node("scoped", nodeConfig{Options: runtime.Options{Scope: scope}})
+		w.node("scoped", nodeConfig{Scope: scope})
 		w.expect(w.put("a", "3"), ErrNotServed, "2 applied, 1 not following a key")
 		w.expect(w.put("a", "4"), nil, "1 applied", eu)
 		w.expect(w.putRaw("halted.1", "\xff"), ErrNotServed, "0 applied, 1 rejected", eu)
@@ -315,7 +315,7 @@ func TestWaitRows(t *testing.T) {
 	for _, tenant := range []string{"t", "u"} {
 		scope, err := kv.Prefixes("route."+tenant+".", "quota."+tenant+".", "session.", "halted.")
 		testkit.Must(t, err)
-		w.node(tenant, nodeConfig{Options: runtime.Options{Scope: scope}, labels: map[string]string{"tenant": tenant}})
+		w.node(tenant, nodeConfig{Scope: scope, labels: map[string]string{"tenant": tenant}})
 	}
 	w.put("a", "n")
 	routes := []string{"route.t.a", "route.u.a"}

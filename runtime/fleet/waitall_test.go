@@ -18,7 +18,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/store"
@@ -99,7 +99,7 @@ func (w *world) keepWriting(keys ...string) {
 func scoped(t testing.TB, prefixes ...string) nodeConfig {
 	scope, err := kv.Prefixes(append(prefixes, "session.", "halted.")...)
 	testkit.Must(t, err)
-	return nodeConfig{Options: runtime.Options{Scope: scope}}
+	return nodeConfig{Scope: scope}
 }
 
 func TestWaitAllIsAboutWhatTheBucketHolds(t *testing.T) {
@@ -196,7 +196,7 @@ func TestWaitAllForAWriteThatTheCursorSkipped(t *testing.T) {
 		slow := slowStore{inner, again.Seq(), make(chan struct{})}
 		release := sync.OnceFunc(func() { close(slow.released) })
 		defer release()
-		n := w.start("a", nodeConfig{store: slow, Options: runtime.Options{Batch: runtime.BatchOptions{Max: 1}}})
+		n := w.start("a", nodeConfig{store: slow, Batch: runtime.BatchOptions{Max: 1}})
 		testkit.Eventually(t, "the cursor is at the head", func() bool { return n.Cursor().Revision() == head.Seq() })
 		w.expectTimeoutOf(wait, "0 applied, 1 behind") // it has no row for the first key
 		release()

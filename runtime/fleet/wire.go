@@ -12,7 +12,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"github.com/nats-io/nats.go"
 
-	"github.com/typedfold/fold/internal/fold/shares"
+	"github.com/typedfold/fold/internal/fold/recovery/shares"
 	"github.com/typedfold/fold/internal/kv/settle"
 	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/nats/natsperm"
@@ -108,12 +108,12 @@ type answer struct {
 	Account *shares.Account `json:"account,omitempty"`
 	// Overlaps means that the process is about to replace another of its name.
 	Overlaps bool `json:"overlaps,omitempty"`
-	// OnHead means that Serving is about the question's Head.
+	// OnHead means that Serving is about the question's Head. The waits of release 8a9e48cf need it.
 	OnHead bool `json:"on_head,omitempty"`
 	// CatchingUp reports whether the node is still loading updates, or asking its peers for evicted rows. It is set
 	// only if OnHead is true.
 	CatchingUp bool `json:"catching_up,omitempty"`
-	// ShowsServed, in a status, means that the node knows question.Served.
+	// ShowsServed, in a status, means that the node knows question.Served. Release 8a9e48cf compares no other node.
 	ShowsServed bool `json:"shows_served,omitempty"`
 	// HaltedAt is the revision of Node.Key if the fold has stopped because it rejected that value.
 	HaltedAt uint64      `json:"halted_at,omitempty"`
@@ -307,7 +307,6 @@ func (in inbox) next(ctx context.Context, deadline time.Time) (*answer, error) {
 		}
 		var a answer
 		if json.Unmarshal(msg.Data, &a) == nil && isToken(a.Instance) {
-			a.Node.completeOlder()
 			return &a, nil
 		}
 	}

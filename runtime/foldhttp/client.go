@@ -100,9 +100,6 @@ func (c *Client) Query(ctx context.Context, q RowQuery, f func(Row) error) (revi
 		case line.RawKey != nil:
 			line.Row.Key = string(line.RawKey)
 		}
-		if !q.selects(line.Row) { // a node of an earlier release knows only the prefix
-			continue
-		}
 		if err := f(*line.Row); err != nil {
 			return 0, err
 		}

@@ -8,7 +8,7 @@ import (
 	"net/http"
 	"path/filepath"
 
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 )
 

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 
 	"github.com/typedfold/fold/internal/sys/task"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 )
 
 func TestLowDiskIsLoggedOncePerIncident(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/typedfold/fold/internal/follow/condition"
 	"github.com/typedfold/fold/internal/sys/human"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 )
 
 // The page describes a repair or an audit in sentences. /statusz has its decisions with their inputs.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/sys/statuspage"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 )
 
 // rejectedOnPage is how many of a fold's rejected keys the page lists.

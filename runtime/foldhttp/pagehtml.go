@@ -10,10 +10,10 @@ import (
 	g "maragu.dev/gomponents"
 	h "maragu.dev/gomponents/html"
 
-	"github.com/typedfold/fold/internal/fold/owners"
+	"github.com/typedfold/fold/internal/fold/sessions"
 	"github.com/typedfold/fold/internal/sys/human"
 	ui "github.com/typedfold/fold/internal/sys/statuspage"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 )
 
 func (d pageData) html() g.Node {
@@ -174,7 +174,7 @@ func (c card) storeFacts() (facts g.Group) {
 
 func electionCells(e runtime.ElectionStatus) g.Group {
 	return g.Group{
-		h.Td(ui.Code(visible(owners.ElectionLabel(e.Name)))), ui.Td(visible(e.Summary())),
+		h.Td(ui.Code(visible(sessions.ElectionLabel(e.Name)))), ui.Td(visible(e.Summary())),
 		ui.Td(human.Count(e.Terms), ui.WideNum), ui.Td(human.Count(e.WorkFailures), ui.WideNum),
 	}
 }

@@ -4,7 +4,7 @@ import (
 	"context"
 	"net/http"
 
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 )
 
 // replayAnswer is the body of /replay.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/follow/problem"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact/rounds"
 	"github.com/typedfold/fold/runtime/foldprom"
 )

@@ -12,7 +12,7 @@ import (
 
 	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/internal/store/layout"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -27,7 +27,7 @@ type Row struct {
 	// that unless its derived value fails.
 	Rejected bool `json:"rejected,omitempty"`
 	Accepted *Row `json:"accepted,omitempty"`
-	// Code, Field and Detail say why Value was rejected, as in RejectedKey. A node of an earlier release leaves them out.
+	// Code, Field and Detail say why Value was rejected, as in RejectedKey.
 	Code   string `json:"code,omitempty"`
 	Field  string `json:"field,omitempty"`
 	Detail string `json:"detail,omitempty"`

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
-	"net/url"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -46,12 +45,8 @@ func TestTheNodeSelectsTheRows(t *testing.T) {
 		}
 		f := startFold(t, log, t.TempDir())
 
-		var isOld atomic.Bool
 		var lines atomic.Int64
 		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if isOld.Load() {
-				r.URL.RawQuery = url.Values{"prefix": {r.URL.Query().Get("prefix")}}.Encode()
-			}
 			answer := httptest.NewRecorder()
 			serveRows(answer, r, f)
 			lines.Store(int64(strings.Count(answer.Body.String(), "\n")))
@@ -66,16 +61,13 @@ func TestTheNodeSelectsTheRows(t *testing.T) {
 			{Unconfirmed: true}:                      nil,
 			{Prefix: "other.", Filter: "other.*.n7"}: {"other.t7.n7"},
 		} {
-			for _, old := range []bool{false, true} {
-				isOld.Store(old)
-				var got []string
-				_, err := NewClient(node.URL).Query(ctx, q, func(r Row) error { got = append(got, r.Key); return nil })
-				if err != nil || !slices.Equal(got, want) {
-					t.Errorf("%+v (old node: %v): got %q and %v, want %q", q, old, got, err, want)
-				}
-				if sent := int(lines.Load()) - 1; !old && sent != len(want) {
-					t.Errorf("%+v: got %d of %d rows from the node, want %d", q, sent, rows, len(want))
-				}
+			var got []string
+			_, err := NewClient(node.URL).Query(ctx, q, func(r Row) error { got = append(got, r.Key); return nil })
+			if err != nil || !slices.Equal(got, want) {
+				t.Errorf("%+v: got %q and %v, want %q", q, got, err, want)
+			}
+			if sent := int(lines.Load()) - 1; sent != len(want) {
+				t.Errorf("%+v: got %d of %d rows from the node, want %d", q, sent, rows, len(want))
 			}
 		}
 

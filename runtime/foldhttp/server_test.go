@@ -19,7 +19,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/store/logstore"
 	"github.com/typedfold/fold/runtime/store/pebblestore"
@@ -254,8 +254,8 @@ func TestProblemThresholds(t *testing.T) {
 }
 
 func TestPendingAuditHints(t *testing.T) {
-	for pendingAudit, want := range map[string]string{"markers": "purged by mistake", "listing": "fold.Artifacts"} {
-		p := problemsOf(&FoldReport{Status: runtime.Status{Owed: pendingAudit}}, time.Now())
+	for pendingAudit, want := range map[string]string{"markers": "purged by mistake", "listing": "fold confirm"} {
+		p := problemsOf(&FoldReport{Owed: pendingAudit}, time.Now())
 		if len(p) != 1 || !strings.Contains(p[0].Hint, want) {
 			t.Errorf("%s: got %+v, want a hint with %q", pendingAudit, p, want)
 		}

@@ -15,7 +15,7 @@ import (
 	"github.com/typedfold/fold/internal/follow/problem"
 	"github.com/typedfold/fold/internal/sys/failure"
 	"github.com/typedfold/fold/internal/testkit"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )

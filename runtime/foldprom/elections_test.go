@@ -4,7 +4,7 @@ import (
 	"strconv"
 	"testing"
 
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 )
 
 func TestElectionLabelsAreBounded(t *testing.T) {

@@ -8,10 +8,10 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/typedfold/fold/internal/fold/owners"
+	"github.com/typedfold/fold/internal/fold/sessions"
 	"github.com/typedfold/fold/internal/sys/buildinfo"
 	"github.com/typedfold/fold/internal/sys/failure"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
@@ -284,13 +284,13 @@ type electionSum struct {
 func sumElections(all []runtime.ElectionStatus) map[string]electionSum {
 	sums := map[string]electionSum{}
 	for i, e := range all {
-		label := owners.ElectionLabel(e.Name)
+		label := sessions.ElectionLabel(e.Name)
 		if i >= maxElections {
 			label = otherElections
 		}
 		sum := sums[label]
-		sum.leading += flag(e.Role == owners.Leader)
-		sum.unfit += flag(e.Role == owners.Unfit)
+		sum.leading += flag(e.Role == sessions.Leader)
+		sum.unfit += flag(e.Role == sessions.Unfit)
 		sum.vacant += flag(!e.HasLeader)
 		sum.terms += float64(e.Terms)
 		sum.failures += float64(e.WorkFailures)

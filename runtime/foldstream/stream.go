@@ -1,5 +1,5 @@
 // Package foldstream appends and reads the typed records of a nova stream, and connects a projection to it. Generated code
-// wraps [New]. It is apart from package fold so that programs without streams do not link the client.
+// wraps [New]. It is apart from package runtime so that programs without streams do not link the client.
 package foldstream
 
 import (
@@ -16,7 +16,7 @@ import (
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/internal/row/vocabulary"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"

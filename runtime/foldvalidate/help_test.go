@@ -4,7 +4,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/store/logstore"
 )
 

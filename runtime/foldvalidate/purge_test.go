@@ -14,7 +14,7 @@ import (
 
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/ondisk"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/foldvalidate"
 	pb "github.com/typedfold/fold/runtime/foldvalidate/internal/validatetest/gen/validatetest/v1"

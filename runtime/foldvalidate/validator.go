@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 
 	"github.com/typedfold/fold/internal/row/secret"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 )
 
 // Validator implements runtime.Validator with protovalidate. It is safe for concurrent use. Share one
@@ -20,6 +20,10 @@ import (
 type Validator struct {
 	v protovalidate.Validator
 }
+
+// HasOnlySchemaRules reports whether validator is v itself, and not a type that embeds v and may add rules in Go. A
+// fold calls it to learn whether its schema tells it of every change of the rules.
+func (v *Validator) HasOnlySchemaRules(validator any) bool { return validator == v }
 
 // New returns a Validator with the rules of the messages and their nested messages precompiled.
 // That takes tens of milliseconds, which the first value would otherwise pay. It returns an error

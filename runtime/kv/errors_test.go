@@ -54,8 +54,7 @@ func TestErrorsAs(t *testing.T) {
 	if !errors.As(err, &conflict) || conflict.Current != Revision(7) {
 		t.Fatal(err)
 	}
-	var exists *ExistsError
-	if errors.As(err, &exists) {
+	if _, ok := errors.AsType[*ExistsError](err); ok {
 		t.Fatal("a conflict is no failed create")
 	}
 }

@@ -13,7 +13,7 @@ func TestFormatOfFenceRecord(t *testing.T) {
 	const want = `{"format":1,"token":"gen-42","keys":64}`
 	testkit.Released(t, "a bucket's fence record", testkit.Value(FenceValue("gen-42")), want)
 
-	stored := Entry{Update: Update{Op: OpPut, Value: []byte(want), Version: Revision(7)}}
+	stored := Entry{Op: OpPut, Value: []byte(want), Version: Revision(7)}
 	if got, err := ReadFenceRecord("b", &stored); err != nil || got.Token != "gen-42" || got.Revision != 7 {
 		t.Errorf("read %+v, %v; want the token gen-42 at revision 7", got, err)
 	}

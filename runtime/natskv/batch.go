@@ -1,6 +1,7 @@
 package natskv
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,9 +28,6 @@ const batchReads = 16
 // batchRestarts is how often a replicated batch begins again. A new stream leader lacks its first messages.
 const batchRestarts = 2
 
-// HasChecks implements [kv.Checker]. Each check is a delete marker on a reserved key, which expects the other key.
-func (*Bucket) HasChecks() bool { return true }
-
 // WriteBatch writes all operations or none, using atomic publish (nats-server 2.12), and returns the last revision. See
 // [kv.Batcher].
 //
@@ -37,6 +35,8 @@ func (*Bucket) HasChecks() bool { return true }
 // its ID within ctx, and returns an *OutcomeUnknownError if neither that nor another attempt settles it. It also
 // returns that error if a server with one replica may have stored only a part, because its storage or that of the
 // account is full.
+//
+// Small batches that would wait for each other on the server are sent together. Each still has its own result.
 func (b *Bucket) WriteBatch(ctx context.Context, batch kv.Batch) (kv.Version, error) {
 	fence, err := b.fenceToExpect(ctx, batch.Fence)
 	if err != nil {
@@ -45,14 +45,15 @@ func (b *Bucket) WriteBatch(ctx context.Context, batch kv.Batch) (kv.Version, er
 	batch.Fence = fence
 	claims := bucket.ClaimsOf(ctx, batch.Ops...)
 	batch.Ops = withKept(claims, batch.Ops)
-	last, err := b.writeBatch(ctx, batch)
+	last, err := b.writeInLane(ctx, batch)
 	if err != nil {
 		return kv.Version{}, fmt.Errorf("write batch: %w", ifKeptChanged(claims, err))
 	}
 	return last, nil
 }
 
-func (b *Bucket) writeBatch(ctx context.Context, batch kv.Batch) (kv.Version, error) {
+// writeBatch sends one batch of the server. joined is nil unless that has the batches of waiting callers.
+func (b *Bucket) writeBatch(ctx context.Context, batch kv.Batch, joined *bucket.Joined) (kv.Version, error) {
 	if err := ctx.Err(); err != nil {
 		return kv.Version{}, err
 	}
@@ -60,7 +61,7 @@ func (b *Bucket) writeBatch(ctx context.Context, batch kv.Batch) (kv.Version, er
 		return kv.Version{}, err
 	}
 	n := len(batch.Ops)
-	s := batchWrite{name: "write batch", batch: batch, expect: make([]uint64, n)}
+	s := batchWrite{name: "write batch", batch: batch, joined: joined, expect: make([]uint64, n)}
 	if s.claims = bucket.ClaimsOf(ctx, batch.Ops...); s.claims != nil {
 		s.markers = s.claims.Inside
 	}
@@ -91,10 +92,16 @@ func (b *Bucket) writeBatch(ctx context.Context, batch kv.Batch) (kv.Version, er
 	if err := b.stream.Require(ctx, b.checkAtomicPublish); err != nil {
 		return kv.Version{}, err
 	}
+	if err := b.checkChecks(ctx, batch.Checks); err != nil {
+		return kv.Version{}, err
+	}
 	for i, op := range batch.Ops {
 		if err := b.checkWrite(ctx, op.Key, op.Put); err != nil {
 			return kv.Version{}, &kv.BatchError{Index: i, Key: op.Key, Err: err}
 		}
+	}
+	if joined == nil && b.isPlain(&batch) {
+		return b.writePlain(lookup, batch.Ops[0])
 	}
 	return b.send(ctx, lookup, &s)
 }
@@ -105,8 +112,9 @@ type batchWrite struct {
 	// lookup bounds the reads that find out what was stored.
 	lookup context.Context
 
-	name  string
-	batch kv.Batch
+	name   string
+	batch  kv.Batch
+	joined *bucket.Joined // may be nil
 	// expect is the revision that each operation's key must have, or expectAny. Those of the batch's checks follow.
 	expect []uint64
 	check  fenceCheck
@@ -396,6 +404,8 @@ func (b *Bucket) recheckBatch(ctx context.Context, s *batchWrite) error {
 		})
 	}
 	_ = group.Wait() // errs has the errors, so that the first operation that fails is reported
+	var first error
+	conflicts := map[string]error{}
 	for i, err := range errs {
 		if err != nil {
 			err = rereadError(ops[i].Key, err)
@@ -404,15 +414,20 @@ func (b *Bucket) recheckBatch(ctx context.Context, s *batchWrite) error {
 		}
 		switch conflict, isConflict := errors.AsType[*kv.ConflictError](err); {
 		case err == nil:
+			continue
 		case i < len(s.batch.Ops):
-			return &kv.BatchError{Index: i, Key: ops[i].Key, Err: err}
+			err = &kv.BatchError{Index: i, Key: ops[i].Key, Err: err}
 		case isConflict:
-			return &kv.CheckError{Check: s.batch.Checks[i-len(s.batch.Ops)], Current: conflict.Current}
-		default:
-			return err
+			err = &kv.CheckError{Check: s.batch.Checks[i-len(s.batch.Ops)], Current: conflict.Current}
 		}
+		first = cmp.Or(first, err)
+		if s.joined == nil || !errors.Is(err, kv.ErrConflict) {
+			break
+		}
+		conflicts[ops[i].Key] = err
 	}
-	return nil
+	s.joined.NoteConflicts(conflicts)
+	return first
 }
 
 // recheckMatch returns a *kv.MatchError if the bucket's last revision is not want. An earlier one may be that of a

@@ -89,6 +89,9 @@ func (b *Bucket) publishBatch(ctx, lookup context.Context, s *batchWrite) (last 
 	if err := cmp.Or(err, b.checkInTime(ctx), s.call.checkNotLate()); err != nil {
 		return 0, fmt.Errorf("nothing stored: %w", err)
 	}
+	if err := s.joined.BeginCommit(s.call.lost != nil); err != nil {
+		return 0, err
+	}
 	if len(o.msgs) > 1 { // the server has accepted the batch
 		s.slot.Release()
 	}
@@ -185,12 +188,8 @@ func (o *batchAttempt) message(s *batchWrite, number, carrier int) (string, nats
 		if claim := s.call.claims.Of(key).ID; claim != "" && number > 1 {
 			h[kvstream.HeaderMsgID] = []string{claim}
 		}
-		if op.Loose {
-			h[kvstream.HeaderBatchBound] = []string{"0"}
-		} else if o.bound > 1 {
-			h[kvstream.HeaderBatchBound] = []string{strconv.Itoa(o.bound)}
-		}
 	}
+	s.setPlace(h, i, o.bound)
 	if s.forever {
 		h[kvstream.HeaderTTL] = []string{kvstream.TTLNever}
 	}
@@ -224,6 +223,9 @@ func (b *Bucket) opHeader(op *kv.BatchOp) nats.Header {
 	}
 	if h == nil {
 		h = nats.Header{}
+	}
+	if b.api.Heartbeats { // no node folds those, and their bucket is sized by the byte
+		delete(h, kvstream.HeaderWholeTTL)
 	}
 	if _, hasHistory := b.stream.TTLSettings(); o.Purge && hasHistory {
 		h[kvstream.HeaderRollup] = []string{kvstream.RollupSubject}

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
-	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/kv/bucket"
 	"github.com/typedfold/fold/internal/kv/bulk"
@@ -119,8 +118,13 @@ func (l bulkLog) ClaimTerms() bucket.ClaimTerms {
 	}
 }
 
+func (l bulkLog) Leader() string { return jsclient.LeaderOf(l.b.stream.Settings.Load().StreamInfo) }
+
 func (l bulkLog) RenewTerms(ctx context.Context) error {
-	return l.b.stream.Require(ctx, func(*jetstream.StreamConfig) error { return nil })
+	ctx, cancel := l.b.stream.Deadline(ctx)
+	defer cancel()
+	_, err := l.b.stream.ReadSettings(ctx)
+	return err
 }
 
 // ConfirmedHead differs from [Bucket.Head] in that it stores a marker only while a replica is silent.

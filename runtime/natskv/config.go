@@ -67,8 +67,7 @@ type BucketConfig struct {
 	// MarkerTTL, when not 0, makes the server write a marker for a value that ages out, and keep it that long.
 	// MaxAge removes markers too; if it is shorter, Bucket.Differences reports that.
 	MarkerTTL time.Duration
-	// MessageTTL allows a TTL per put. Such a bucket can evict current values, so the default is Off, or WhereSupported
-	// if MarkerTTL is set (docs/adr/following.md).
+	// MessageTTL allows a TTL per put. The default is Off, or WhereSupported if MarkerTTL is set.
 	MessageTTL Switch
 	// AtomicPublish allows atomic publish, which batches and fences need. The default is WhereSupported.
 	AtomicPublish Switch
@@ -83,12 +82,6 @@ type BucketConfig struct {
 	// could stop every node at the server's next restart. In a cluster, set it only once every server runs 2.12.1 or
 	// later.
 	TurnOnAtomicPublish bool
-
-	// NoTTLs states that no writer gives a message a TTL, although the bucket allows it, as those of nats-py do. The bucket
-	// then counts as evicting only if it has other limits or age-out markers.
-	// If this process reads a message with a TTL after all, the
-	// statement is void from then on; a write with one is refused. Markers don't void it.
-	NoTTLs bool
 
 	// Author labels this process's writes, in the header Fold-Author. It is printable text of up to 128 bytes. A value
 	// that is within 1 KiB of a size limit may be written without it.

@@ -33,6 +33,10 @@ func (l bulkLog) CountKeys(ctx context.Context, scope kv.Scope) (bulk.KeyCount, 
 		return l.countAllKeys(ctx)
 	}
 
+	if s := l.b.stream.Settings.Load(); s.State.NumSubjects >= manyKeys && s.Config.MaxMsgsPerSubject == 1 {
+		return l.countMessages(ctx, scope)
+	}
+
 	count := bulk.KeyCount{Last: math.MaxUint64}
 	filters, _ := scope.Filters()
 	for _, filter := range filters {
@@ -44,6 +48,27 @@ func (l bulkLog) CountKeys(ctx context.Context, scope kv.Scope) (bulk.KeyCount, 
 		count.Last = min(count.Last, info.State.LastSeq)
 	}
 	return count, nil
+}
+
+// manyKeys is the size of a bucket from which a count by a filter may hold up its writers for tens of milliseconds.
+const manyKeys = 10_000
+
+// countMessages counts the keys of a bucket without a history by a consumer, for which the server copies no subject.
+// The consumer's replica may be behind. That makes the result too low, or hides a purge until the next count.
+func (l bulkLog) countMessages(ctx context.Context, scope kv.Scope) (bulk.KeyCount, error) {
+	st := l.b.stream
+	ctx, cancel := st.Deadline(ctx)
+	defer cancel()
+	info, err := st.ReadSettings(ctx)
+	if err != nil {
+		return bulk.KeyCount{}, jsclient.AsBucketError(l.b.name, err)
+	}
+	state, err := st.API.CreateConsumer(ctx, info, st.NewConsumerConfig(&info.Config, scope, "all"))
+	if err != nil {
+		return bulk.KeyCount{}, jsclient.AsBucketError(l.b.name, err)
+	}
+	st.API.DiscardConsumer(st.Name, state.Name)
+	return bulk.KeyCount{Keys: state.NumPending, Last: info.State.LastSeq}, nil
 }
 
 // countAllKeys takes the stream's own count, so the server visits only the reserved keys. One of those that is created

@@ -13,7 +13,7 @@ import (
 	"github.com/typedfold/fold/internal/kv/bucket"
 	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/internal/nats/kvstream"
-	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/internal/nats/sidebucket"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -259,14 +259,17 @@ func (b *Bucket) nextCheckKey() string { return kv.CheckKey(int(b.checks.Add(1) 
 // takesMarkers reports whether to send a marker. A side bucket gets none, since nodes count its keys.
 func (b *Bucket) takesMarkers() bool {
 	refused := b.markerRefused.Load()
-	isSide := b.api.Heartbeats || side.Describes(b.stream.Settings.Load().Config.Description)
+	isSide := b.api.Heartbeats || sidebucket.Describes(b.stream.Settings.Load().Config.Description)
 	return !isSide && (refused == nil || time.Since(*refused) > kvstream.SettingsLife)
 }
 
 // noteMarkerRefused reports whether the error of a marker will last, as in a full bucket or without the permission.
+//
+// Writes then go without claims, and reads without a proof, so only a known cause counts. Any other error may be that
+// of an election, or of the wait for a leader before the marker was sent.
 func (b *Bucket) noteMarkerRefused(err error) bool {
-	lasts := errors.Is(err, nats.ErrPermissionViolation) ||
-		jsclient.Code(err) != 0 && !isMismatch(err) && !isDuplicate(err) && !leaderless(err) && !isOverloaded(err)
+	lasts := errors.Is(err, nats.ErrPermissionViolation) || isFull(err) || isOutOfStorage(err) ||
+		jsclient.Code(err) == jsclient.CodeMessageTooLarge || jsclient.Code(err) == jsclient.CodeSealed
 	if lasts {
 		b.markerRefused.Store(new(time.Now()))
 	}

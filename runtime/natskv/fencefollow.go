@@ -35,7 +35,7 @@ func (b *Bucket) writeFencedCAS(ctx context.Context, name string, op kv.BatchOp,
 	if !again {
 		return v, err
 	}
-	v, err = b.writeBatch(ctx, kv.Batch{Ops: []kv.BatchOp{op}, Fence: fence})
+	v, err = b.writeBatch(ctx, kv.Batch{Ops: []kv.BatchOp{op}, Fence: fence}, nil)
 	if err == nil {
 		return v, nil
 	}

@@ -7,11 +7,12 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/typedfold/fold/internal/kv/bucket"
 	"github.com/typedfold/fold/internal/nats/hedge"
 	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/internal/nats/natsperm"
-	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/internal/nats/sidebucket"
 	"github.com/typedfold/fold/internal/sys/task"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -40,7 +41,11 @@ func (b *Bucket) Heartbeats(ctx context.Context, create bool) (kv.Bucket, error)
 		return nil, b.stream.Unsupported("heartbeats", "Sources", "sources rows from other streams",
 			"open sessions and campaign on the bucket that the rows are written to")
 	}
-	beats, err := LazyBind(b.js, side.Heartbeats.Bucket(b.name), BucketConfig{AtomicPublish: Off, MaxControlLine: b.cfg.MaxControlLine, Timeout: b.cfg.Timeout})
+	// Each node with an owned table tries to be a cleaner, for which its user need not have the role. The other callers
+	// report a denial themselves.
+	leases := "." + sidebucket.Heartbeats.Bucket(b.name) + "." + bucket.CleanerPrefix
+	natsperm.Expect(b.api.Conn, ".STREAM.INFO."+sidebucket.Heartbeats.Stream(b.name), leases)
+	beats, err := LazyBind(b.js, sidebucket.Heartbeats.Bucket(b.name), BucketConfig{AtomicPublish: Off, MaxControlLine: b.cfg.MaxControlLine, Timeout: b.cfg.Timeout})
 	if err != nil {
 		return nil, err
 	}
@@ -49,12 +54,12 @@ func (b *Bucket) Heartbeats(ctx context.Context, create bool) (kv.Bucket, error)
 	if err := beats.stream.Connected(ctx); err != nil {
 		return nil, err
 	}
-	set := side.Of(b.js, b.name, natsperm.Request)
+	set := sidebucket.Of(b.js, b.name, natsperm.Request)
 	find := set.Find
 	if create {
 		find = set.Ensure
 	}
-	if _, err := find(ctx, side.Heartbeats); err != nil {
+	if _, err := find(ctx, sidebucket.Heartbeats); err != nil {
 		return nil, asRefusal(err)
 	}
 	if err := beats.ready(ctx); err != nil {
@@ -66,20 +71,20 @@ func (b *Bucket) Heartbeats(ctx context.Context, create bool) (kv.Bucket, error)
 
 // asRefusal returns a *kv.UnsupportedError if there can be no heartbeat bucket until an operator acts, and otherwise err.
 func asRefusal(err error) error {
-	e, ok := errors.AsType[*side.Error](err)
+	e, ok := errors.AsType[*sidebucket.Error](err)
 	switch {
-	case ok && errors.Is(e, side.ErrNoRoom):
+	case ok && errors.Is(e, sidebucket.ErrNoRoom):
 		return &kv.UnsupportedError{Op: "create bucket", Setting: e.Limit, Detail: e.Error(), Advice: e.Hint()}
-	case ok && errors.Is(e, side.ErrForeign):
+	case ok && errors.Is(e, sidebucket.ErrForeign):
 		return &kv.UnsupportedError{Op: "heartbeats", Setting: "Name", Detail: e.Error(), Advice: e.Hint()}
 	}
 	return err
 }
 
-// heartbeats is the heartbeat bucket of the bucket data. It implements owners.Bounded, which describes its methods.
+// heartbeats is the heartbeat bucket of the bucket data. It implements sessions.Bounded, which describes its methods.
 type heartbeats struct {
 	*Bucket
-	set  *side.Set
+	set  *sidebucket.Set
 	data string
 }
 
@@ -125,7 +130,7 @@ func (h *heartbeats) explainFull(err error) error {
 	return &fullError{limitError{err, hint}}
 }
 
-// WriteLock is for owners.LockBucket. Unlike beat it writes once, since a lock that a crash brings back expires again.
+// WriteLock is for sessions.LockBucket. Unlike beat it writes once.
 func (h *heartbeats) WriteLock(
 	ctx context.Context, key string, value []byte, at kv.Version, ttl time.Duration,
 ) (_ kv.Version, expires bool, err error) {
@@ -137,7 +142,7 @@ func (h *heartbeats) WriteLock(
 	return v, expires, h.explainFull(err)
 }
 
-// RoomForLocks is for owners.LockBucket. Locks leave an eighth of the bucket free, since a full one refuses heartbeats.
+// RoomForLocks is for sessions.LockBucket. Locks leave an eighth of the bucket free, since a full one refuses heartbeats.
 func (h *heartbeats) RoomForLocks(ctx context.Context) error {
 	info, err := h.stream.ReadSettings(ctx)
 	if err != nil {
@@ -159,7 +164,7 @@ func (h *heartbeats) RoomForLocks(ctx context.Context) error {
 
 // Room returns an error for a bucket that may be another program's, so that nothing is removed from it.
 func (h *heartbeats) Room(ctx context.Context) (full bool, written time.Time, err error) {
-	found, err := h.set.Find(ctx, side.Heartbeats)
+	found, err := h.set.Find(ctx, sidebucket.Heartbeats)
 	if err != nil {
 		return false, written, err
 	}
@@ -200,11 +205,13 @@ func (h *heartbeats) Remove(ctx context.Context, key string, at kv.Version, last
 	return nil
 }
 
-func (h *heartbeats) Grow(ctx context.Context) error { return h.set.Maintain(ctx, side.Heartbeats) }
+func (h *heartbeats) Grow(ctx context.Context) error {
+	return h.set.Maintain(ctx, sidebucket.Heartbeats)
+}
 
-// Keep is for owners.Keep.
+// Keep is for sessions.Keep.
 func (h *heartbeats) Keep(g *task.Group) {
-	h.set.Keep(g, side.Heartbeats)
+	h.set.Keep(g, sidebucket.Heartbeats)
 }
 
 // useHedging prepares the buckets for urgent requests. They have one connection.

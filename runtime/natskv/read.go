@@ -114,7 +114,7 @@ func (b *Bucket) Info(ctx context.Context) (kv.LogInfo, error) {
 	}
 	switch {
 	case info != nil:
-	case bucket.IsShortLived(ctx): // a node has its own retries, and must learn of an outage
+	case bucket.IsShortLived(ctx), bucket.IsForWrite(ctx): // a node has its own retries, and must learn of an outage
 		err = b.stream.ReadThroughRestart(ctx, read)
 	default:
 		err = read(ctx)

@@ -95,17 +95,17 @@ func TestLongSubjects(t *testing.T) {
 	}
 }
 
-func TestNoTTLsHoldsUntilOneIsRead(t *testing.T) {
-	r := newRig(t, natskv.BucketConfig{MessageTTL: natskv.Required})
-	stated := r.open(t, natskv.BucketConfig{NoTTLs: true})
-	if _, err := stated.Put(testkit.Context(t), "a", nil, kv.PutOptions{TTL: time.Hour}); !errors.Is(err, kv.ErrUnsupported) {
-		t.Errorf("a write with a TTL: %v", err)
-	}
+func TestUnderALimitTTLsCountOnceOneIsRead(t *testing.T) {
+	r, ctx := newRig(t, natskv.BucketConfig{MessageTTL: natskv.Required, MaxAge: 2 * time.Hour}), testkit.Context(t)
+	reader := r.open(t, natskv.BucketConfig{MaxAge: 2 * time.Hour})
 	for _, ttl := range []time.Duration{0, time.Hour} {
-		testkit.Value(r.bucket.Put(testkit.Context(t), "a", nil, kv.PutOptions{TTL: ttl}))
-		d := testkit.Value(openWatch(t, stated, kv.OpenRequest{}).Next(testkit.Context(t), kv.Delivery{}, 1, 100))
-		if got := testkit.Value(stated.Info(testkit.Context(t))).Retention; d.Updates[0].TTL != ttl || got.EvictsCurrentValues != (ttl > 0) {
-			t.Errorf("TTL %v was read as %v; retention %+v", ttl, d.Updates[0].TTL, got)
+		testkit.Value(r.bucket.Put(ctx, "a", nil, kv.PutOptions{TTL: ttl}))
+		d := testkit.Value(openWatch(t, reader, kv.OpenRequest{}).Next(ctx, kv.Delivery{}, 1, 100))
+		if got := d.Updates[0].TTL; got != ttl {
+			t.Errorf("the TTL is read as %v, want %v", got, ttl)
+		}
+		if got := testkit.Value(reader.Info(ctx)).Retention.EvictsInside; got != (ttl > 0) {
+			t.Errorf("after a value with the TTL %v, EvictsInside is %t, want %t", ttl, got, ttl > 0)
 		}
 	}
 }

@@ -6,11 +6,11 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/internal/nats/sidebucket"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
-// rowTarget is writeTarget for operations on rows. After side.GuardRows, it refuses to store a value in a side bucket.
+// rowTarget is writeTarget for operations on rows. After sidebucket.GuardRows, it refuses to store a value in a side bucket.
 // Deletes pass, so that rows can be removed from one.
 func (b *Bucket) rowTarget(ctx context.Context, ops ...kv.BatchOp) (*Bucket, error) {
 	target, err := b.writeTarget(ctx)
@@ -25,7 +25,7 @@ func (b *Bucket) rowTarget(ctx context.Context, ops ...kv.BatchOp) (*Bucket, err
 
 // guardRows returns an error if b may not store the operations in target, which must be open.
 func (b *Bucket) guardRows(ctx context.Context, target *Bucket, ops []kv.BatchOp) error {
-	if !side.GuardsRows(b) || target.checkNotSide(&target.stream.Settings.Load().Config) == nil {
+	if !sidebucket.GuardsRows(b) || target.checkNotSide(&target.stream.Settings.Load().Config) == nil {
 		return nil
 	}
 
@@ -37,8 +37,8 @@ func (b *Bucket) guardRows(ctx context.Context, target *Bucket, ops []kv.BatchOp
 }
 
 func (b *Bucket) checkNotSide(c *jetstream.StreamConfig) error {
-	if use, isSide := side.UseOf(b.name, c.Description); isSide {
-		return b.stream.Unsupported("write", "Description", use.Danger(), side.RowsHint)
+	if use, isSide := sidebucket.UseOf(b.name, c.Description); isSide {
+		return b.stream.Unsupported("write", "Description", use.Danger(), sidebucket.RowsHint)
 	}
 	return nil
 }

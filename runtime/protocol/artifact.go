@@ -252,14 +252,8 @@ func FleetPermitApplies(s FleetPermitSeen) bool {
 // The functions below compare doubts. The doubt of a fold or an artifact is the revision up to which it may lack updates that
 // the log has evicted, or 0 if it missed none.
 
-// ExportYields reports whether a fold leaves an export to a peer that is running. A peer without doubt goes first. After
-// it come those with the doubt of the newest artifact, since a lower doubt may also be that of a fold that began with no rows.
-func ExportYields(own, peer, artifact uint64) bool {
-	return own != 0 && peer != own && (peer == 0 || peer == artifact)
-}
-
-// ExportImproves reports whether a fold may replace the newest artifact when no peer goes first. A fold with another doubt
-// leaves it alone for as long as it is usable, since its exporter may only be restarting.
+// ExportImproves reports whether a fold may replace the newest artifact. A fold with another doubt leaves
+// it alone for as long as it is usable, since its exporter may only be restarting.
 func ExportImproves(own, artifact uint64, usable bool) bool {
 	return own == 0 || own == artifact || !usable
 }

@@ -103,49 +103,21 @@ func UnlistedRow(kind RowKind, t Truth, mark bool) Unlisted {
 	return UnlistedStays
 }
 
-// TruthFor returns whether a listing is authoritative for a fold. For a mirror, whose tables all drop the rows that age
-// out, it always is: a missing key is gone, whatever the cause.
-func TruthFor(mirror bool, t Truth) Truth {
-	if mirror {
+// TruthFor returns whether a listing is authoritative for a fold. It always is if the tables keep no row that the log
+// evicts: a missing key is gone, whatever the cause.
+func TruthFor(keepsNothing bool, t Truth) Truth {
+	if keepsNothing {
 		return TruthYes
 	}
 	return t
 }
 
 // GapMovesAudit reports whether a new reason for an audit moves the revision of the pending one. Once evicted values may be
-// missing, that revision stays at the last such loss. Ordinary gaps would keep it ahead of every artifact.
+// missing, that revision stays at the last such loss. Ordinary gaps would keep it ahead of every peer's answer.
 func GapMovesAudit(missingEvicted, gapIsLoss bool) bool { return gapIsLoss || !missingEvicted }
-
-// SettleAllowed reports whether an artifact at a revision can settle the doubts of a running fold, which may have missed
-// updates up to missed, and remembers the deletes after deletesSince. The artifact must cover the time before both.
-func SettleAllowed(artifact Position, missed, deletesSince uint64, log LogBounds) bool {
-	return artifact.Revision >= max(missed, deletesSince, 1) && artifact.comparable(log.Log) && artifact.Revision <= log.Last
-}
 
 // AbsentRowMayBeSet reports whether a value that was current at revision asOf may be given to a key without a row. The fold
 // remembers the deletes after deletesSince, and deletedAt is the key's latest among them, or 0.
 func AbsentRowMayBeSet(asOf, deletesSince, deletedAt uint64) bool {
 	return deletesSince <= asOf && deletedAt <= asOf
-}
-
-// SettleSeen is the input of SettleKey. The fold must have applied Cursor.
-type SettleSeen struct {
-	Local, Artifact KeyState
-	// Cursor is the artifact's. Doubt is the revision up to which its exporter may have missed updates, or 0.
-	Cursor, Doubt uint64
-}
-
-// SettleKey decides how an artifact that is behind a running fold settles one key. known is false if the artifact has no
-// better knowledge of the key than the fold has. Taking a key without a row also needs AbsentRowMayBeSet.
-func SettleKey(s SettleSeen) (do KeyRestore, known bool) {
-	newest := max(s.Local.Revision, s.Artifact.Revision)
-	switch {
-	case s.Local.Revision > s.Cursor, s.Doubt != 0 && newest <= s.Doubt:
-		return RestoreKeep, false
-	case s.Artifact.Present && (!s.Local.Present || s.Artifact.Revision > s.Local.Revision):
-		return RestoreTake, true
-	case s.Local.Present && !s.Artifact.Present:
-		return RestoreDelete, true
-	}
-	return RestoreKeep, true
 }

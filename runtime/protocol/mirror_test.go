@@ -1,7 +1,6 @@
 package protocol
 
 import (
-	"maps"
 	"math"
 	"math/big"
 	"reflect"
@@ -167,95 +166,10 @@ func TestFirstNodeStarts(t *testing.T) {
 	})
 }
 
-// An artifact settles if it is of this log, and has every revision that the fold may have missed or has forgotten. What the log
-// still holds is of no account.
-func TestSettleAllowed(t *testing.T) {
-	type in struct {
-		ArtifactLog, Log              int64
-		Artifact, Missed, Since, Last uint64
-	}
-	logs := []int64{0, 1, 2}
-	for _, first := range fewRevisions {
-		wantSpecified(t, product[in](logs, logs, fewRevisions, fewRevisions, fewRevisions, fewRevisions), func(c in) bool {
-			return SettleAllowed(Position{c.ArtifactLog, c.Artifact}, c.Missed, c.Since, LogBounds{c.Log, first, c.Last})
-		}, func(c in) bool {
-			for _, rev := range fewRevisions {
-				if has := rev <= c.Artifact; has && rev > c.Last || !has && (rev <= c.Missed || rev <= c.Since) {
-					return false
-				}
-			}
-			return c.Artifact != 0 && c.ArtifactLog*c.Log != 2
-		})
-	}
-}
-
 // A row is set only if no delete can follow its value, be it remembered or forgotten.
 func TestAbsentRowMayBeSet(t *testing.T) {
 	type in struct{ AsOf, Since, DeletedAt uint64 }
 	wantSpecified(t, product[in](fewRevisions, fewRevisions, fewRevisions), func(c in) bool { return AbsentRowMayBeSet(c.AsOf, c.Since, c.DeletedAt) }, func(c in) bool {
 		return !slices.ContainsFunc(fewRevisions, func(rev uint64) bool { return rev > c.AsOf && (rev <= c.Since || rev == c.DeletedAt) })
 	})
-}
-
-// Against every history of one key, of which the fold has missed any part and the exporter any part up to its doubt: a definite
-// answer is the truth at the artifact's cursor, and a healthy artifact gives one for every row that is not newer.
-func TestSettleKey(t *testing.T) {
-	const revs = 4
-	// row applies the revisions in the set got, up to a cursor. Those in puts are puts, and the others deletes.
-	row := func(got, puts, cursor uint64) (k KeyState) {
-		for rev := uint64(1); rev <= cursor; rev++ {
-			if bit := uint64(1) << (rev - 1); got&bit != 0 {
-				k = (KeyState{})
-				if puts&bit != 0 {
-					k = KeyState{true, rev}
-				}
-			}
-		}
-		return k
-	}
-	type history struct{ Written, Puts, Fold, Exporter, Cursor, Doubt uint64 }
-	var sets []uint64
-	for set := range uint64(1 << revs) {
-		sets = append(sets, set)
-	}
-	seen := map[SettleSeen]bool{}
-	for _, written := range sets {
-		subsets := slices.DeleteFunc(slices.Clone(sets), func(set uint64) bool { return set&^written != 0 })
-		for _, h := range product[history]([]uint64{written}, subsets, subsets, subsets, sets[1:revs+1], sets[:revs]) {
-			if h.Doubt > h.Cursor || h.Exporter>>h.Doubt != written>>h.Doubt {
-				continue
-			}
-			s := SettleSeen{Local: row(h.Fold, h.Puts, revs), Artifact: row(h.Exporter, h.Puts, h.Cursor), Cursor: h.Cursor, Doubt: h.Doubt}
-			seen[s] = true
-			do, known := SettleKey(s)
-			// A row from after the doubt proves that the exporter has the key's last message.
-			wantKnown := s.Local.Revision <= h.Cursor && (h.Doubt == 0 || s.Local.Revision > h.Doubt || s.Artifact.Revision > h.Doubt)
-			want := RestoreKeep
-			if wantKnown {
-				want = changeOf(s.Local.Revision, row(written, h.Puts, h.Cursor).Revision)
-			}
-			if do != want || known != wantKnown {
-				t.Fatalf("%+v, so %+v: %v, known %v; want %v, %v", h, s, do, known, want, wantKnown)
-			}
-		}
-	}
-	wantNoDeadInput(t, "SettleKey", slices.Collect(maps.Keys(seen)), func(s SettleSeen) KeyRestore { do, _ := SettleKey(s); return do })
-}
-
-// A row of unknown revision is no newer than any, and gives no proof against a doubt.
-func TestSettleKeyWithoutRevisions(t *testing.T) {
-	unknown, at2 := KeyState{Present: true}, KeyState{true, 2}
-	for _, c := range []struct {
-		local, artifact KeyState
-		want            KeyRestore
-	}{{unknown, KeyState{}, RestoreDelete}, {unknown, at2, RestoreTake}, {KeyState{}, unknown, RestoreTake}, {at2, unknown, RestoreKeep}} {
-		s := SettleSeen{Local: c.local, Artifact: c.artifact, Cursor: 3}
-		if do, known := SettleKey(s); do != c.want || !known {
-			t.Errorf("%+v: %v, known %v", s, do, known)
-		}
-		s.Doubt = 2
-		if do, known := SettleKey(s); do != RestoreKeep || known {
-			t.Errorf("%+v: %v, known %v", s, do, known)
-		}
-	}
 }

@@ -3,8 +3,10 @@ package repair
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
@@ -210,5 +212,64 @@ func TestFailedFirstStartIsNotCalledARepair(t *testing.T) {
 		if _, err := g.repair(t, g.request(cause)); !errors.Is(err, kvtest.ErrInjected) || !strings.HasPrefix(err.Error(), want) {
 			t.Errorf("got %v, want the prefix %q", err, want)
 		}
+	}
+}
+
+func TestWholeHoldsUntilALimitMayHaveEvictedARow(t *testing.T) {
+	whole := Whole{First: 5, Until: 100}
+	byAge, bySize := kv.Retention{MaxAge: time.Hour}, kv.Retention{EvictsByLimit: true}
+	for name, c := range map[string]struct {
+		whole Whole
+		log   kv.LogInfo
+		want  bool
+	}{
+		"no promise":            {Whole{}, kv.LogInfo{}, false},
+		"markers have aged out": {whole, kv.LogInfo{Retention: byAge, First: 9, ServerTime: time.Unix(0, 99)}, true},
+		"too late":              {whole, kv.LogInfo{Retention: byAge, First: 5, ServerTime: time.Unix(0, 100)}, false},
+		"no clock":              {whole, kv.LogInfo{Retention: byAge, First: 5}, false},
+		"room left":             {whole, kv.LogInfo{Retention: bySize, First: 5, ServerTime: time.Unix(0, 200)}, true},
+		"may be full":           {whole, kv.LogInfo{Retention: bySize, First: 6}, false},
+	} {
+		if got := c.whole.Holds(c.log); got != c.want {
+			t.Errorf("%s: got %t, want %t", name, got, c.want)
+		}
+	}
+}
+
+func TestAdoptKeepsTheEvictedRowsThatThePermitNames(t *testing.T) {
+	g := newRig(t, "logstore", kvtest.Options{})
+	changeLog(t, g, protocol.CauseRewound, 7, 6)
+	g.sim.SetLimits(kvtest.Limits{Evicts: true})
+	g.sim.EvictTo(5)
+	info := testkit.Value(g.sim.Info(t.Context()))
+
+	q := g.request(protocol.CauseRewound)
+	q.Tables.OfSession = func(key string) bool { return key == "key.000" }
+	q.Tables.Kind = func(key string) protocol.RowKind {
+		return map[string]protocol.RowKind{"key.001": protocol.RowMirrored}[key]
+	}
+	permit := Permit{FromLog: q.Known.CreatedUnixNano, FromRevision: q.Cursor.Revision(), KeptTo: info.First - 1}
+	permit.ToLog, permit.ToRevision = info.Created.UnixNano(), info.Last
+	testkit.Must(t, permit.Write(g.store.Info().Path))
+
+	for _, run := range []string{"first", "after an interruption"} {
+		g.folder.taken = nil
+		out, err := g.repair(t, q)
+		var got []string
+		for _, c := range g.folder.taken {
+			got = append(got, fmt.Sprint(c.Key, c.Op, c.Note))
+		}
+		want := []string{
+			fmt.Sprint("key.000", kv.OpDelete, NoNote), fmt.Sprint("key.001", kv.OpAgedOut, NoNote),
+			fmt.Sprint("key.002", kv.OpAgedOut, NoteUnconfirmed), fmt.Sprint("key.003", kv.OpAgedOut, NoteUnconfirmed),
+			fmt.Sprint("key.006", kv.OpDelete, NoNote),
+		}
+		if run != "first" {
+			want = want[1:4] // the rig's store ignores an age-out
+		}
+		if err != nil || !slices.Equal(got, want) || out.Permit != permit {
+			t.Fatalf("%s: got the changes %q, %+v and %v, want %q and the permit", run, got, out, err, want)
+		}
+		q.Cause, q.Cursor, q.Known, q.Owed = protocol.CauseNoCursor, out.Cursor, out.Known, out.Owed
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/typedfold/fold/internal/kv/bucket"
 	"github.com/typedfold/fold/internal/kv/eviction"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -176,6 +177,8 @@ type pair struct {
 	// listed is true if the key's last message, at revision seq, is a value.
 	listed bool
 	seq    uint64
+	// agedOut is true if that message is an age-out marker.
+	agedOut bool
 	// Server times of the row's message and of the listed one, or 0 if unknown.
 	rowNano, nano int64
 }
@@ -229,6 +232,7 @@ func (p *Repairer) walk(
 		}
 		if order >= 0 {
 			k.key, k.listed, k.seq, k.nano = keys.key, keys.hasValue(), keys.seq, keys.nano
+			k.agedOut = keys.op == kv.OpAgedOut
 		}
 		if err := visit(k); err != nil {
 			return err
@@ -305,6 +309,17 @@ func (l *listing) missing(ctx context.Context, stale, gone *spill) (listed uint6
 // flagUnsure marks a row that is stale unless the key's last message is a value.
 const flagUnsure = 1
 
+// flagAgedOut marks a row whose key has an age-out marker, which shows that neither a delete nor a purge removed it.
+const flagAgedOut = 2
+
+// staleFlags returns the flags of a row whose key has no value.
+func (k pair) staleFlags() byte {
+	if k.agedOut {
+		return flagAgedOut
+	}
+	return 0
+}
+
 // delete passes the Folder the change that a rule gives for each key, conditional on the row version that was compared.
 func (p *Repairer) delete(ctx context.Context, gone *spill, rule *unlistedRule, r *Report) error {
 	keys, err := gone.read()
@@ -323,6 +338,9 @@ func (p *Repairer) delete(ctx context.Context, gone *spill, rule *unlistedRule, 
 			c.Op, c.Reason = kv.OpDelete, kv.ReasonRepair
 		case protocol.UnlistedUnconfirmed:
 			c.Note = NoteUnconfirmed
+		}
+		if keys.flags&flagAgedOut != 0 { // the reason stays, since the fold may have missed a purge before that
+			c.Author = bucket.BurialAuthor
 		}
 		value := false
 		if keys.flags&flagUnsure != 0 {

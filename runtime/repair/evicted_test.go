@@ -1,7 +1,6 @@
 package repair
 
 import (
-	"context"
 	"testing"
 
 	"github.com/typedfold/fold/internal/testkit"
@@ -50,27 +49,4 @@ func TestRestoreKeepsRowsAfterARemovedLimit(t *testing.T) {
 	testkit.Must(t, err)
 	f.resume(t, out)
 	f.wantTruth(t)
-}
-
-func TestAuditKeepsRowsAfterARemovedLimit(t *testing.T) {
-	f := afterRemovedLimit(t)
-	f.o.Mode = Continue
-
-	for _, wantSettled := range []uint64{0, 3} { // before and after the row is written again
-		follow(t, f.store, f.sim, head(t, f.sim))
-		q := AuditRequest{
-			Cursor:       f.store.Cursor(),
-			Owed:         kv.PendingAudit{Why: kv.AuditMarkers, At: 3},
-			WaitApplied:  func(context.Context, uint64) error { return nil },
-			DeletesSince: func() uint64 { return 1 },
-		}
-		changes := recordingFolder{}
-		out, err := New(f.sim, f.store, changes, f.scope, f.o).Audit(testkit.Context(t), q, new(Report))
-		testkit.Must(t, err)
-		if len(changes) != 0 || out.Settled != wantSettled {
-			t.Errorf("got changes %v and %+v, want none and Settled %d", changes, out, wantSettled)
-		}
-
-		f.write("kept")
-	}
 }

@@ -13,7 +13,6 @@ import (
 // Values of Progress.Stage.
 const (
 	stageListing   = "listing the bucket"
-	stageAsking    = "waiting for a peer to export a usable artifact"
 	stageFetching  = "fetching an artifact"
 	stageComparing = "comparing"
 	stageWaiting   = "waiting for the fold"

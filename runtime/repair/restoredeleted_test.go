@@ -1,7 +1,6 @@
 package repair
 
 import (
-	"context"
 	"maps"
 	"testing"
 
@@ -76,23 +75,6 @@ func TestRestoreBringsBackNoRowThatABusyFoldHasDeleted(t *testing.T) {
 	info := testkit.Value(f.sim.Info(ctx))
 	_, err := New(f.sim, f.store, got, f.scope, f.o).restore(ctx, Request{Cursor: f.store.Cursor()}, info, new(Report))
 	if want := (recordingFolder{"fifth": "put"}); err != nil || !maps.Equal(got, want) {
-		t.Errorf("got %v and %v, want %v", got, err, want)
-	}
-}
-
-func TestAuditBringsBackNoDeletedRow(t *testing.T) {
-	own := kv.PendingAudit{Why: kv.AuditListing, At: 4}
-	f := lackingThreeRows(t, 7, own, kv.PendingAudit{Why: kv.AuditMarkers, At: 7})
-	q := AuditRequest{
-		Cursor:       f.store.Cursor(),
-		Owed:         own,
-		WaitApplied:  func(context.Context, uint64) error { return nil },
-		DeletesSince: func() uint64 { return 7 },
-	}
-
-	got := recordingFolder{}
-	_, err := New(f.sim, f.store, got, f.scope, f.o).Audit(testkit.Context(t), q, new(Report))
-	if want := (recordingFolder{"third": "put"}); err != nil || !maps.Equal(got, want) {
 		t.Errorf("got %v and %v, want %v", got, err, want)
 	}
 }

@@ -225,7 +225,7 @@ func (c *diffCase) want() map[string]uint64 {
 }
 
 func (c *diffCase) folds() (*mapFold, *oneArtifact, *listedLog) {
-	f := &mapFold{mapView: mapView{rows: map[string][]byte{}, cursor: kv.CursorAt(5)}, listed: map[string]bool{}, changed: map[string]bool{}}
+	f := &mapFold{rows: map[string][]byte{}, cursor: kv.CursorAt(5), listed: map[string]bool{}, changed: map[string]bool{}}
 	for k, rev := range c.local {
 		f.put(k, rev)
 	}

@@ -121,7 +121,7 @@ func TestRestoreChunksAreBounded(t *testing.T) {
 		u := kv.Update{Key: fmt.Sprintf("k.%d", i), Value: make([]byte, size), Version: kv.Revision(uint64(i + 1))}
 		view.rows[string(store.AppendKey(nil, store.SpaceData, u.Key))] = store.AppendRecord(nil, &u)
 	}
-	f := &mapFold{mapView: mapView{rows: map[string][]byte{}}, changed: map[string]bool{}}
+	f := &mapFold{rows: map[string][]byte{}, changed: map[string]bool{}}
 	var chunks []int
 	to := folderFunc(func(c []Change) error {
 		size := 0
@@ -186,7 +186,7 @@ func TestRestoreKeepsOldRows(t *testing.T) {
 		{keepOld{8, true, 6}, keepOld{8, true, 6}, nil},
 	} {
 		src, view := artifactOf(kv.AllKeys(), kv.CursorAt(10))
-		f := &mapFold{mapView: mapView{rows: map[string][]byte{}}}
+		f := &mapFold{rows: map[string][]byte{}}
 		for _, key := range []string{"a", "b", "c"} {
 			c.local.into(f.mapView, key)
 			c.artifact.into(view, key)

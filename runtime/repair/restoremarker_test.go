@@ -14,7 +14,7 @@ import (
 // silentPeers makes a source a peerSource.
 type silentPeers struct{ Source }
 
-func (silentPeers) AskPeers(context.Context, kv.Cursor) error { return nil }
+func (silentPeers) HasPeer(context.Context) bool { return false }
 
 // recordingFolder notes the last change of each key, and applies none.
 type recordingFolder map[string]string

@@ -228,7 +228,7 @@ func TestRestoreOutcome(t *testing.T) {
 				i.Retention.EvictsCurrentValues = c.evicts && call == 2 // not when the repair was planned
 				return i, nil
 			}
-			f := &mapFold{mapView: mapView{rows: map[string][]byte{}, cursor: c.local}}
+			f := &mapFold{rows: map[string][]byte{}, cursor: c.local}
 			p := New(log, f, f, kv.AllKeys(), Options{Mode: Restore, Source: src})
 			q := Request{Cause: protocol.CauseExpired, Cursor: c.local, Owed: kv.PendingAudit{Why: kv.AuditIdentity, At: 4}}
 			var r Report

@@ -12,7 +12,7 @@ import (
 	"path/filepath"
 
 	"github.com/typedfold/fold/internal/store/layout"
-	"github.com/typedfold/fold/internal/sys/owner"
+	"github.com/typedfold/fold/internal/sys/fileowner"
 	"github.com/typedfold/fold/runtime/kv"
 
 	"google.golang.org/protobuf/encoding/protowire"
@@ -77,7 +77,7 @@ func newScratchFile(dir scratchDir) (*scratchFile, error) {
 	if dir.path == "" {
 		return new(scratchFile), nil
 	}
-	if err := owner.MkdirAll(dir.path); err != nil {
+	if err := fileowner.MkdirAll(dir.path); err != nil {
 		return nil, scratchError{fmt.Errorf("scratch folder: %w", err)}
 	}
 	f, err := os.CreateTemp(dir.path, layout.ScratchPattern)

@@ -11,7 +11,7 @@ import (
 	"github.com/typedfold/fold/internal/row/keyenc"
 	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/internal/row/schema"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 )
 
 // Format returns the key with these values. If they are only the first ones, it returns the prefix of such keys.

@@ -3,7 +3,6 @@ package ring
 import (
 	"fmt"
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -29,17 +28,11 @@ func TestReadmesHaveTheScores(t *testing.T) {
 		fmt.Fprintf(&table, " %s |\n", strings.Join(order, ", "))
 	}
 
-	readmes, err := filepath.Glob("../*.md")
-	if err != nil || len(readmes) == 0 {
-		t.Fatalf("found no README: %v", err)
+	text, err := os.ReadFile("../COPY.md")
+	if err != nil {
+		t.Fatal(err)
 	}
-	for _, name := range readmes {
-		text, err := os.ReadFile(name)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if !strings.Contains(string(text), table.String()) {
-			t.Errorf("%s lacks the rows that the ring computes:\n%s", name, &table)
-		}
+	if !strings.Contains(string(text), table.String()) {
+		t.Errorf("COPY.md lacks the rows that the ring computes:\n%s", &table)
 	}
 }

@@ -15,7 +15,7 @@ import (
 	sf "github.com/typedfold/fold/examples/ledger/gen/shop/v1/shopv1fold"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/novatest"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/store/logstore"
 )
 
@@ -27,7 +27,7 @@ func TestEachMailIsSentByOneReplica(t *testing.T) {
 	c := testkit.Value(client.New(testkit.Value(url, err)))
 	defer func() { testkit.Check(stop()) }()
 	testkit.Check(c.CreateStream(ctx, addr, client.StreamConfig{}))
-	s, o := sf.NewShopStream(c, addr), runtime.ProjectionOptions{Options: runtime.Options{Logger: slog.New(slog.DiscardHandler)}}
+	s, o := sf.NewShopStream(c, addr), runtime.ProjectionOptions{Logger: slog.New(slog.DiscardHandler)}
 	var replicas []*sf.ShopProjection
 	for range 3 {
 		p := testkit.Value(sf.ProjectShop(ctx, s, testkit.Value(logstore.Open(t.TempDir()+"/store", logstore.Options{Durability: logstore.None})), Apply, o))

@@ -18,7 +18,7 @@ import (
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/examples/internal/exampletest"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
 
 	routesv1 "github.com/typedfold/fold/examples/routes/gen/routes/v1"

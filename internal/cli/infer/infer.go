@@ -35,7 +35,7 @@ type Options struct {
 	Messages []protoreflect.MessageDescriptor
 	// Typed keeps the type of a table's JSON documents even if a few sound values of another kind then don't fit.
 	Typed bool
-	// Expires is true if the bucket has a TTL, or allows one for each key.
+	// Expires is true if the bucket has a max age or discards old values.
 	Expires bool
 }
 
@@ -148,8 +148,9 @@ func Infer(ctx context.Context, s *Sample, o Options) (*Result, error) {
 		}
 	}
 	if o.Expires {
-		r.Notes = append(r.Notes, "the bucket has a TTL, or allows one for each key, as all of nats-py's do; a node that was away too long needs an artifact, "+
-			"unless its tables drop expired rows with on_age_out: ON_AGE_OUT_DROP (docs/guides/repair.md)")
+		r.Notes = append(r.Notes, "the bucket has a max age or discards old values, so each table has "+
+			"on_age_out: ON_AGE_OUT_DROP; to keep the evicted rows instead, remove that and pass "+
+			"fold.KeepEvictedRows() (docs/guides/repair.md)")
 	}
 	r.Proto = printFile(tables, o)
 	if err := r.check(ctx, rows); err != nil {

@@ -6,8 +6,8 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/typedfold/fold/internal/fold/gate"
-	"github.com/typedfold/fold/internal/fold/plan"
+	"github.com/typedfold/fold/internal/fold/write/gate"
+	"github.com/typedfold/fold/internal/fold/write/plan"
 	"github.com/typedfold/fold/internal/kv/eviction"
 	"github.com/typedfold/fold/internal/row/index"
 	"github.com/typedfold/fold/internal/row/rowcodec"
@@ -19,7 +19,7 @@ import (
 // rest of its batch. After an error, the steps that have no revision may or may not be written. progress is called
 // by one goroutine at a time. parts may be nil.
 func (p *Plan) Write(
-	ctx context.Context, b kv.Bucket, fenced plan.Fenced, parts *gate.Parts, progress func(written int),
+	ctx context.Context, b kv.Bucket, fenced gate.Fenced, parts *gate.Parts, progress func(written int),
 ) error {
 	log, err := b.Info(ctx)
 	if err != nil {
@@ -49,44 +49,35 @@ func (p *Plan) Write(
 		}
 	}
 
-	// An evicted row is put again before it is deleted, since a delete can't expect that there is no message.
-	o := plan.WriteOptions{
-		Fenced: fenced, Parts: parts, SkipConflicts: true,
-		EqualConflicts: true, // or else the next round could delete another writer's row
-	}
-	if err := p.writeRound(ctx, b, log, steps, p.revivals(), o); err != nil {
-		return err
-	}
-	o.Progress = func(done, _ int) { progress(done) }
-	return p.writeRound(ctx, b, log, steps, p.changes(log), o)
+	return p.writeChanges(ctx, b, log, steps, plan.WriteOptions{
+		Fenced: fenced, Parts: parts, SkipConflicts: true, EqualConflicts: true,
+		Progress: func(done, _ int) { progress(done) },
+	})
 }
 
-// writeRound writes changes, and records their outcomes in their steps.
-func (p *Plan) writeRound(
-	ctx context.Context, b kv.Bucket, log kv.LogInfo, steps map[string]*Step,
-	changes []plan.Change, o plan.WriteOptions,
+// writeChanges writes the pending steps, and records their outcomes.
+func (p *Plan) writeChanges(
+	ctx context.Context, b kv.Bucket, log kv.LogInfo, steps map[string]*Step, o plan.WriteOptions,
 ) error {
+	changes := p.changes(log)
 	if len(changes) == 0 {
 		return nil
 	}
-	round, err := plan.Of(ctx, b, log, changes)
+	writes, err := plan.Of(ctx, b, log, changes)
 	if err != nil {
 		return err
 	}
-	round.Atomic = false
-	r, err := round.Write(ctx, o)
+	writes.Atomic = false
+	r, err := writes.Write(ctx, o)
 	var held []*Step
-	for _, c := range round.Changes {
-		switch s := steps[c.Key]; {
+	for _, c := range writes.Changes {
+		s := steps[c.Key]
+		switch {
 		case c.Held:
 			held = append(held, s)
 		case c.State == plan.Conflict:
 			s.Verdict = protocol.RevertLater
-		case c.State != plan.Done:
-		case !s.Then.Exists && c.Kind != plan.Delete:
-			k := p.h.keys[c.Key]
-			k.lastOp, k.lastAt.Revision = kv.OpPut, c.Revision
-		default:
+		case c.State == plan.Done:
 			s.Written, s.done = c.Revision, true
 		}
 	}
@@ -96,7 +87,7 @@ func (p *Plan) writeRound(
 	for _, s := range held {
 		s.hold()
 	}
-	return cmp.Or(errors.Unwrap(err), err) // without the counts of this round
+	return cmp.Or(errors.Unwrap(err), err) // without the counts
 }
 
 // listAgain brings the last messages of the changed keys up to date. While the user read the plan, a message may have aged out,
@@ -131,17 +122,6 @@ func (p *Plan) checkKeys(log kv.LogInfo) {
 	if found {
 		p.KeepBatchesWhole()
 	}
-}
-
-// revivals returns the puts of the evicted values that are to be deleted.
-func (p *Plan) revivals() (changes []plan.Change) {
-	for _, s := range p.Steps {
-		if k := p.h.keys[s.Key]; s.isPending() && !s.Then.Exists && k.lastAt.Revision == 0 {
-			value := plan.Value{Bytes: s.Now.Bytes, ContentType: s.Now.ContentType}
-			changes = append(changes, plan.Change{Kind: plan.Add, Key: s.Key, New: value})
-		}
-	}
-	return changes
 }
 
 // changes returns the writes of the steps.

@@ -7,7 +7,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/typedfold/fold/internal/fold/plan"
+	"github.com/typedfold/fold/internal/fold/write/plan"
 	"github.com/typedfold/fold/internal/kv/bulk"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -209,7 +209,7 @@ func (p *Plan) explain(b *tiedBatch, steps map[string]*Step) (reason string, isC
 		return fmt.Sprintf("the range must end at revision %d or later to include it", b.Revision()), true
 	case s != nil && s.Held && s.from <= revision:
 		return fmt.Sprintf("its row %q is also in another batch that is left", key), false
-	case s != nil && s.isLost():
+	case s != nil && s.isLost(), i == len(changes)-1 && (s == nil || s.Verdict != protocol.RevertLater):
 		return fmt.Sprintf("the earlier value of its row %q was erased, has expired or was rejected", key), false
 	}
 	if later := changes[len(changes)-1].Batch; later.First > b.First {

@@ -15,7 +15,7 @@ import (
 
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/sys/disk"
-	"github.com/typedfold/fold/internal/sys/owner"
+	"github.com/typedfold/fold/internal/sys/fileowner"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -79,7 +79,7 @@ func (f *folder) list() (numbers []uint64, err error) {
 			numbers = append(numbers, n)
 		}
 	}
-	return numbers, owner.Explain(err, f.dir)
+	return numbers, fileowner.Explain(err, f.dir)
 }
 
 func (f *folder) read(n uint64) ([]byte, error) {
@@ -87,13 +87,13 @@ func (f *folder) read(n uint64) ([]byte, error) {
 		return nil, fmt.Errorf("%s is damaged: it has %d bytes, and a segment at most %d", f.path(n), info.Size(), maxSegment)
 	}
 	data, err := os.ReadFile(f.path(n))
-	return data, owner.Explain(err, f.dir)
+	return data, fileowner.Explain(err, f.dir)
 }
 
 func (f *folder) head(n uint64, limit int64) ([]byte, int64, error) {
 	file, err := os.Open(f.path(n))
 	if err != nil {
-		return nil, 0, owner.Explain(err, f.dir)
+		return nil, 0, fileowner.Explain(err, f.dir)
 	}
 	defer func() { _ = file.Close() }() // nothing was written
 	info, err := file.Stat()
@@ -106,11 +106,11 @@ func (f *folder) head(n uint64, limit int64) ([]byte, int64, error) {
 }
 
 func (f *folder) replace(n uint64, data []byte) error {
-	err := errors.Join(f.close(), owner.MkdirAll(f.dir))
+	err := errors.Join(f.close(), fileowner.MkdirAll(f.dir))
 	if err == nil {
-		err = owner.ReplaceFile(f.path(n), f.temporary(), data, disk.SyncNothing)
+		err = fileowner.ReplaceFile(f.path(n), f.temporary(), data, disk.SyncNothing)
 	}
-	return owner.Explain(err, f.dir)
+	return fileowner.Explain(err, f.dir)
 }
 
 func (f *folder) append(n uint64, data []byte) (err error) {
@@ -119,7 +119,7 @@ func (f *folder) append(n uint64, data []byte) (err error) {
 			return err
 		}
 		if f.file, err = os.OpenFile(f.path(n), os.O_WRONLY|os.O_APPEND, 0); err != nil {
-			return owner.Explain(err, f.dir)
+			return fileowner.Explain(err, f.dir)
 		}
 		f.open = n
 	}

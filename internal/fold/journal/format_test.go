@@ -50,10 +50,10 @@ func TestFormatOfASegment(t *testing.T) {
 		Excluded: []string{"b.{id}"},
 		Unmarked: at(3, 4),
 	}
-	before := state{JournalPosition: protocol.JournalPosition{Commit: 1, Cursor: 7, Log: 5}, unixNano: 9}
+	before := state{Commit: 1, Cursor: 7, Log: 5, unixNano: 9}
 	after := state{
-		JournalPosition: protocol.JournalPosition{Commit: 300, Cursor: 13, Log: 5},
-		unixNano:        10, skip: skip, repairs: true,
+		Commit: 300, Cursor: 13, Log: 5,
+		unixNano: 10, skip: skip, repairs: true,
 	}
 	old := Value{Exists: true, Bytes: []byte("old"), ContentType: "t", Written: at(2, 3), TTL: 4}
 	entries := []Entry{

@@ -40,12 +40,13 @@ func (p *Plan) compareRows(ctx context.Context, listed map[string]bool) error {
 func (p *Plan) addRemoval(key string) (err error) {
 	h, retention := p.h, p.Log.Retention
 	at := protocol.Moment{Revision: p.Log.Last + 1, UnixNano: max(h.Head.UnixNano, p.now.UnixNano()) + 1}
-	c := &Change{Entry: Entry{Key: key, Op: kv.OpDelete, At: at, Repaired: true, Drops: tableOf(h.Tables, key).Drops}}
+	c := &Change{Key: key, Op: kv.OpDelete, At: at, Repaired: true, Drops: tableOf(h.Tables, key).Drops}
 	policy := eviction.Of(retention).Remembering(kv.Cursor{SeenEvicting: h.seenEvicting})
+	isPlain := h.expiredAreGone && policy.OnlyByTTL()
 	switch {
 	case retention.Unknown:
 		return nil
-	case policy.NeverEvicts(): // the next audit removes the row
+	case policy.NeverEvicts(), isPlain && !c.Drops: // the next audit removes the row
 	case c.Drops: // the next sweep or audit does
 		c.Op, c.Repaired = kv.OpAgedOut, false
 	case p.selection.Purged && policy.Evicts() && !policy.BySize(): // the nodes keep the row

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/typedfold/fold/internal/follow/kept"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
@@ -22,20 +23,7 @@ type Table struct {
 }
 
 // Matches reports whether a key has the literals and the length of the pattern.
-func (t *Table) Matches(key string) bool {
-	more := true
-	for want := range strings.SplitSeq(shape(t.Pattern), ".") {
-		if !more || want == ">" {
-			return more
-		}
-		var token string
-		token, key, more = strings.Cut(key, ".")
-		if want != "*" && want != token {
-			return false
-		}
-	}
-	return !more
-}
+func (t *Table) Matches(key string) bool { return kept.Matches(t.Pattern, key) }
 
 func (t *Table) among(patterns []string) bool {
 	return slices.ContainsFunc(patterns, func(p string) bool { return shape(p) == shape(t.Pattern) })

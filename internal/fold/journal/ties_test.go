@@ -55,7 +55,7 @@ func TestUntie(t *testing.T) {
 				continue
 			}
 			if change.batch == change.revision {
-				batches = append(batches, &tiedBatch{Batch: Batch{First: change.batch, Len: 2}, missing: 2})
+				batches = append(batches, &tiedBatch{First: change.batch, Len: 2, missing: 2})
 			}
 			b := batches[len(batches)-1]
 			b.missing--

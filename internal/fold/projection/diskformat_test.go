@@ -23,17 +23,15 @@ func TestFormatOfMetaRecords(t *testing.T) {
 		`"rules":{"t.Row":"00ff"},"doubt":"why","events":[{"of":"t.Event","name":"3","wire":"varint","record":4}],` +
 		`"details":[{"of":"t.Event","name":"5","record":6}],"undecodable":true,"through":7}`
 	o := &origin{
-		Version:  "v2",
-		Meanings: map[string]string{"the codec": "binary"},
-		Codecs:   map[string][]string{"t.Row": {"CODEC_PROTO"}},
-		Rules:    map[string]string{"t.Row": "00ff"},
-		Doubt:    "why",
-		Unread: Unread{
-			Events:      []Sighting{{vocabulary.Word{Of: "t.Event", Name: "3", Wire: "varint"}, 4}},
-			Details:     []Sighting{{vocabulary.Word{Of: "t.Event", Name: "5"}, 6}},
-			Undecodable: true,
-			Through:     7,
-		},
+		Version:     "v2",
+		Meanings:    map[string]string{"the codec": "binary"},
+		Codecs:      map[string][]string{"t.Row": {"CODEC_PROTO"}},
+		Rules:       map[string]string{"t.Row": "00ff"},
+		Doubt:       "why",
+		Events:      []Sighting{{vocabulary.Word{Of: "t.Event", Name: "3", Wire: "varint"}, 4}},
+		Details:     []Sighting{{vocabulary.Word{Of: "t.Event", Name: "5"}, 6}},
+		Undecodable: true,
+		Through:     7,
 	}
 
 	s := testkit.Value(logstore.Open(filepath.Join(t.TempDir(), "store"), logstore.Options{Durability: logstore.None}))

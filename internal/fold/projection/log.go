@@ -1,5 +1,5 @@
-// Package projection holds the untyped machinery of projections. Package fold adds the tables and the handler, and package
-// follower runs it all.
+// Package projection holds the untyped machinery of projections. Package runtime adds the tables and the handler, and
+// package follower runs it all.
 //
 //	source.go    a stream as the follower's kv.Watcher
 //	rows.go      the rows that apply reads and writes before their commit

@@ -23,8 +23,6 @@ const (
 	freeEchoes       = 10
 	firstEchoPause   = 10 * time.Millisecond
 	longestEchoPause = time.Second
-
-	earlyRemovals = 1000
 )
 
 // Limits configures a Queue. All fields are positive.
@@ -46,7 +44,7 @@ type Queue struct {
 	lanes     [laneCount]lane
 	running   int
 	untried   int           // keys of the first pass whose first call has not ended
-	removals  int           // keys that ListRemoved has added
+	removals  int           // the keys of ListRemoved among those
 	nextRetry time.Duration // no retry begins earlier
 	cleaning  bool
 }
@@ -65,11 +63,21 @@ type entry struct {
 	place    place
 	lane     laneID
 
-	untried bool // it counts for Queue.untried
-	dirty   bool // it was written after its last job began
-	forced  bool // it needs a call even if the row is equal to the one seen
-	absent  bool // it has had no row at some time, so a cleanup may take it for an orphan
+	untried  bool // it counts for Queue.untried
+	listedAs listedAs
+	dirty    bool // it was written after its last job began
+	forced   bool // it needs a call even if the row is equal to the one seen
+	absent   bool // it has had no row at some time, so a cleanup may take it for an orphan
 }
+
+// listedAs says how an entry has come into the first pass.
+type listedAs uint8
+
+const (
+	asOther listedAs = iota
+	asRecentRow
+	asRemoval
+)
 
 type place uint8
 
@@ -83,9 +91,15 @@ const (
 // NewQueue returns an empty queue.
 func NewQueue(l Limits) *Queue { return &Queue{limits: l, entries: map[string]*entry{}} }
 
-// List adds the key of a row to the first pass. All calls of List come first, then those of ListRejected, then those of
-// ListRemoved, and then those of other methods.
-func (q *Queue) List(key string) { q.list(&entry{key: key}) }
+// List adds the key of a row to the first pass. isRecent is true if it may have been written after a removed key's
+// delete. All calls of List come first, then those of ListRejected, then those of ListRemoved, and then all others.
+func (q *Queue) List(key string, isRecent bool) {
+	e := &entry{key: key, again: -1} // ahead of the removals, which are due at 0
+	if isRecent {
+		e.listedAs = asRecentRow
+	}
+	q.list(e)
+}
 
 func (q *Queue) list(e *entry) {
 	e.untried = true
@@ -103,17 +117,30 @@ func (q *Queue) ListRejected(key string) {
 
 // ListRemoved adds a key that was removed lately to the first pass, unless it is listed. The latest must come first.
 //
-// The first earlyRemovals go before the rows, since a row may have taken over the resource of a removed key. The others
-// go after the rows, so that a mass delete does not hold those up.
+// It goes after the rows, since an earlier run has usually dealt with it.
 func (q *Queue) ListRemoved(key string) {
-	if q.entries[key] != nil {
-		return
+	if q.entries[key] == nil {
+		q.removals++
+		q.list(&entry{key: key, absent: true, listedAs: asRemoval})
 	}
-	rank := time.Duration(-1) // that of a row is 0
-	if q.removals++; q.removals > earlyRemovals {
-		rank = 1
+}
+
+// revisit follows the first pass's last removal. That may have removed a resource which a recent row has taken over.
+func (q *Queue) revisit(now time.Duration) {
+	for _, e := range q.entries {
+		switch {
+		case e.listedAs != asRecentRow, e.failures > 0:
+		case e.place == idle, e.place == queued:
+			if e.place == queued {
+				heap.Remove(&q.lanes[e.lane], int(e.position))
+			}
+			e.again = min(e.again, now)
+			q.schedule(e, now)
+		default:
+			e.forced = true
+			q.markDirty(e, now)
+		}
 	}
-	q.list(&entry{key: key, again: rank, absent: true})
 }
 
 // Change is the set of things that have happened to a row.
@@ -137,6 +164,9 @@ func (q *Queue) Changed(key string, c Change, now time.Duration) {
 	}
 	if c&Removed != 0 {
 		e.forced, e.absent = true, true
+	}
+	if hasAppeared := c&Put != 0 && e.absent; hasAppeared && q.removals > 0 && e.listedAs == asOther {
+		e.listedAs = asRecentRow
 	}
 	q.markDirty(e, now)
 }
@@ -274,6 +304,11 @@ func (q *Queue) Finish(j Job, o Outcome, now time.Duration) (spins bool) {
 	if e.untried {
 		e.untried = false
 		q.untried--
+		if e.listedAs == asRemoval {
+			if q.removals--; q.removals == 0 {
+				q.revisit(now)
+			}
+		}
 	}
 	q.lanes[e.lane].turn = later(now, restPerWork*max(now-j.Began, 0))
 	q.end(e, now)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -37,7 +38,7 @@ func TestOnlyAPureRequestIsNoFailure(t *testing.T) {
 
 func TestAHugeRequestDoesNotOverflow(t *testing.T) {
 	q := oneWorker()
-	q.List("a")
+	q.List("a", false)
 	job, _ := q.Take(0, free)
 	q.Finish(job, Outcome{Again: Never}, time.Hour)
 	if next := q.Next(); next != Never-1 {
@@ -59,7 +60,7 @@ func TestRemovedKeysAreForgotten(t *testing.T) {
 func TestEndlessChangesLeaveEachLaneATenth(t *testing.T) {
 	q := oneWorker()
 	for i := range 1000 {
-		q.List(fmt.Sprint(i))
+		q.List(fmt.Sprint(i), false)
 	}
 	var calls [laneCount]int
 	for now := time.Duration(0); now < 1000*time.Second; now += time.Second {
@@ -103,7 +104,7 @@ func TestCallsWithoutAPauseAreSlowedDownAndShown(t *testing.T) {
 		}
 		go g.Run(t.Context(), Config{
 			Limits: oneWorker().limits, Inbox: NewInbox(), Log: slog.New(slog.DiscardHandler), Current: context.Context.Err,
-			List:    func(_ context.Context, q *Queue) error { q.List("a"); return nil },
+			List:    func(_ context.Context, q *Queue) error { q.List("a", false); return nil },
 			Work:    func(context.Context, Job) Result { return call(&calls) },
 			Cleanup: func(context.Context) Result { return call(&cleanups) },
 		})
@@ -120,12 +121,12 @@ func TestCallsWithoutAPauseAreSlowedDownAndShown(t *testing.T) {
 	})
 }
 
-func TestOnlyTheLatestRemovalsGoBeforeTheRows(t *testing.T) {
+func TestRemovalsFollowTheRowsAndPrecedeASecondCallOfRecentOnes(t *testing.T) {
 	q := oneWorker()
-	q.List("a row")
-	q.ListRemoved("a row")
-	for i := range 2 * earlyRemovals {
-		q.ListRemoved(fmt.Sprint("removed ", i))
+	q.List("old", false)
+	q.List("recent", true)
+	for _, key := range []string{"recent", "removed last", "removed first"} {
+		q.ListRemoved(key)
 	}
 
 	var order []string
@@ -133,11 +134,40 @@ func TestOnlyTheLatestRemovalsGoBeforeTheRows(t *testing.T) {
 		if !job.Needs(Gone) {
 			t.Fatalf("key %q needs no call, want one", job.Key)
 		}
-		order = append(order, job.Key)
-		q.Finish(job, Outcome{Seen: Gone}, time.Second)
+		seen := Digest(7)
+		if strings.HasPrefix(job.Key, "removed") {
+			seen = Gone
+		}
+		order = append(order, strings.Fields(job.Key)[0])
+		q.Finish(job, Outcome{Seen: seen}, time.Second)
 	}
-	if at := slices.Index(order, "a row"); at != earlyRemovals || len(order) != 2*earlyRemovals+1 || q.Untried() != 0 {
-		t.Errorf("the row has call %d of %d, and %d keys are untried; want %d of %d, and none",
-			at, len(order), q.Untried(), earlyRemovals, 2*earlyRemovals+1)
+	slices.Sort(order[:2])
+	want := []string{"old", "recent", "removed", "removed", "recent"}
+	if !slices.Equal(order, want) || q.Untried() != 0 {
+		t.Errorf("got the calls %q, and %d untried keys; want %q, and none", order, q.Untried(), want)
+	}
+}
+
+func TestARowThatAppearsDuringTheFirstPassIsVisitedAfterItsDeletes(t *testing.T) {
+	q := oneWorker()
+	q.List("first", false)
+	q.ListRemoved("old")
+	var calls []string
+	for now := time.Second; now < 20*time.Second; now += time.Second {
+		j, ok := q.Take(now, free)
+		if !ok {
+			continue
+		}
+		if calls = append(calls, j.Key); len(calls) == 1 {
+			q.Changed("new", Put, now)
+		}
+		var o Outcome
+		if j.Key == "old" {
+			o.Seen = Gone
+		}
+		q.Finish(j, o, now)
+	}
+	if want := []string{"first", "new", "old", "new"}; !slices.Equal(calls, want) {
+		t.Errorf("got the calls %q, want %q", calls, want)
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/store/layout"
-	"github.com/typedfold/fold/internal/sys/owner"
+	"github.com/typedfold/fold/internal/sys/fileowner"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -187,6 +187,6 @@ func (r *StartRecord) write(h StartHistory) {
 	case h == StartHistory{}:
 		_ = os.Remove(r.path)
 	default:
-		_ = owner.WriteFile(r.path, fmt.Appendf(nil, fileFormat, h.Died, 0, h.Closed))
+		_ = fileowner.WriteFile(r.path, fmt.Appendf(nil, fileFormat, h.Died, 0, h.Closed))
 	}
 }

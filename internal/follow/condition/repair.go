@@ -21,7 +21,6 @@ var planTexts = map[string]string{
 		"and marks them as unconfirmed.",
 	"audit: list":     "The audit compares the rows with the bucket's keys.",
 	"audit: unproven": "The bucket evicts values, so its keys can't show which rows were deleted.",
-	"audit: settled":  "An artifact showed which rows were deleted.",
 }
 
 // RepairCause returns the sentence for the cause in a repair's report, or "" if there is none.

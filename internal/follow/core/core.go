@@ -5,15 +5,16 @@ import (
 	"sync/atomic"
 
 	"github.com/typedfold/fold/internal/follow/follower"
-	"github.com/typedfold/fold/internal/kv/parting"
+	"github.com/typedfold/fold/internal/kv/diverge"
 	"github.com/typedfold/fold/internal/sys/task"
+	"github.com/typedfold/fold/runtime/kv"
 )
 
 // Parts is embedded by a fold, under a name that is not exported.
 type Parts struct {
 	follower *follower.Follower
 	tasks    task.Group
-	parting  parting.Tracker
+	parting  diverge.Tracker
 	strict   atomic.Bool
 }
 
@@ -32,7 +33,7 @@ func SetFollower(f Fold, to *follower.Follower) { f.parts().follower = to }
 func Tasks(f Fold) *task.Group { return &f.parts().tasks }
 
 // Parting returns what compares the fold's mirror with its origin.
-func Parting(f Fold) *parting.Tracker { return &f.parts().parting }
+func Parting(f Fold) *diverge.Tracker { return &f.parts().parting }
 
 // SetStrict makes every readiness probe of the fold require condition.StrictlyReady.
 func SetStrict(f Fold) { f.parts().strict.Store(true) }
@@ -59,7 +60,10 @@ func EachHeld[H any](f interface{ holdings() *Holdings[H] }, keys []string, visi
 }
 
 // Plan is embedded by the builder of a fold, as Parts is by the fold.
-type Plan struct{ hasPeers bool }
+type Plan struct {
+	hasPeers bool
+	choice   Choice
+}
 
 func (p *Plan) plan() *Plan { return p }
 
@@ -71,3 +75,14 @@ func SetHasPeers(b Builder) { b.plan().hasPeers = true }
 
 // HasPeers reports whether [SetHasPeers] was called for the builder.
 func HasPeers(b Builder) bool { return b.plan().hasPeers }
+
+// Choice tells a builder how to treat the tables that have not said what a limit means for their rows.
+type Choice struct {
+	// IsNeeded is true unless the program has passed KeepEvictedRows or Artifacts.
+	IsNeeded bool
+	// FirstOn is the state of the log if the fold is known to be its first node, and otherwise zero.
+	FirstOn kv.LogInfo
+}
+
+// ChoiceOf returns the builder's Choice, which may be changed before it starts.
+func ChoiceOf(b Builder) *Choice { return &b.plan().choice }

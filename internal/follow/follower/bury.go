@@ -1,6 +1,7 @@
 package follower
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -26,7 +27,9 @@ import (
 //	crash                                the server has revision 7 again, without a TTL
 //
 // So when a row expires that has replaced a longer-lived value, a node buries it: it writes an ordinary delete marker,
-// on condition that the key has nothing newer. The server's own markers would not do, since they expire too.
+// on condition that the key has nothing newer. The marker lasts as long as any value that could come back, which the
+// server's own markers don't. A row whose TTL another client has written gets none, since the bucket may be that
+// client's alone.
 
 const (
 	// buryStagger is the mean time between the nodes of a fleet. The first one's markers spare the others.
@@ -35,55 +38,86 @@ const (
 	maxUnburied = 1 << 17
 )
 
+// endBuriedRows turns burials into deletes, unless a table has its own rule for what ages out. The fold may have missed
+// the write that gave the row its TTL, and would then keep the very value that the marker is meant to end.
+func (f *Follower) endBuriedRows(updates []kv.Update) {
+	for i := range updates {
+		u := &updates[i]
+		if bucket.IsBurial(u) && !f.outlivesTTL(u.Key) && f.cfg.Tables.KindOf(u.Key) != protocol.RowMirrored {
+			u.Op = kv.OpDelete
+		}
+	}
+}
+
+// outlivesTTL reports whether a key's table keeps its rows beyond their own TTLs.
+func (f *Follower) outlivesTTL(key string) bool {
+	return f.cfg.Tables.Outlives != nil && f.cfg.Tables.Outlives(key)
+}
+
 // shortenings finds the puts of one commit that replace a longer-lived value.
 type shortenings struct {
-	rows store.Getter
-	// written has the keys that the commit has changed so far. A key without a row has nil.
-	written map[string]*layout.Lifetime
+	rows   store.Getter
+	graves *graves
+	// lastsUntil has the keys that the commit has changed so far, with the latest deadline of any of their values. That
+	// is 0 after a delete.
+	lastsUntil map[string]int64
 }
 
 // newShortenings returns nil if no update has a TTL.
-func newShortenings(rows store.Getter, batches []*Batch) *shortenings {
+func newShortenings(rows store.Getter, g *graves, batches []*Batch) *shortenings {
 	for _, b := range batches {
 		if slices.ContainsFunc(b.Updates, func(u kv.Update) bool { return u.TTL > 0 }) {
-			return &shortenings{rows: rows, written: map[string]*layout.Lifetime{}}
+			return &shortenings{rows: rows, graves: g, lastsUntil: map[string]int64{}}
 		}
 	}
 	return nil
 }
 
-// see takes the next update, and reports whether it is such a put. s may be nil.
-func (s *shortenings) see(u *kv.Update) (bool, error) {
+// see takes the next update. It returns the zero value unless that is such a put. s may be nil.
+func (s *shortenings) see(u *kv.Update) (_ layout.Lifetime, err error) {
+	deadline := u.Deadline()
 	switch {
-	case s == nil, u.Op == kv.OpAgedOut:
-		return false, nil
+	case s == nil, isUnburiedExpiry(u):
+		return layout.Lifetime{}, nil
 	case u.Op != kv.OpPut:
-		s.written[u.Key] = nil
-		return false, nil
+		s.lastsUntil[u.Key] = 0
+		return layout.Lifetime{}, nil
+	case deadline == 0:
+		s.lastsUntil[u.Key] = layout.Forever
+		return layout.Lifetime{}, nil
 	}
 
-	now := &layout.Lifetime{Deadline: u.Deadline()}
-	old, isKnown := s.written[u.Key]
-	s.written[u.Key] = now
-	if now.Deadline != 0 && !isKnown {
-		stored, found, err := layout.ReadLifetime(s.rows, u.Key)
-		if err != nil || !found {
-			return false, err
-		}
-		old = &stored
+	replaced, isKnown := s.lastsUntil[u.Key]
+	if !isKnown {
+		replaced, err = s.beforeCommit(u.Key)
 	}
-	if now.Deadline != 0 && old != nil {
-		now.IsShortened = old.IsShortened || old.Deadline == 0 || old.Deadline > now.Deadline
+	s.lastsUntil[u.Key] = max(replaced, deadline)
+	if err != nil || replaced <= deadline {
+		return layout.Lifetime{}, err
 	}
-	return now.IsShortened, nil
+	return layout.Lifetime{Deadline: deadline, ReplacedUntil: replaced, NeedsMarker: u.TTLByFold}, nil
 }
+
+// beforeCommit returns the latest deadline of a key's earlier values, or 0. A row that has expired without its marker
+// passes them on to the next one.
+func (s *shortenings) beforeCommit(key string) (int64, error) {
+	life, found, err := layout.ReadLifetime(s.rows, key)
+	if !found {
+		return s.graves.get(key).until, err
+	}
+	return cmp.Or(life.ReplacedUntil, life.Deadline, layout.Forever), err
+}
+
+// isUnburiedExpiry reports whether an update ends a row without anything that keeps its earlier values away.
+func isUnburiedExpiry(u *kv.Update) bool { return u.Reason == kv.ReasonMaxAge && !bucket.IsBurial(u) }
 
 // grave is an expired row that needs a marker. Any revision after its own is of another row.
 type grave struct {
 	// log is its number among the fold's Logs.
 	log      uint32
 	revision uint64
-	deadline int64
+	// deadline is the row's own, and until is layout.Lifetime.ReplacedUntil.
+	deadline, until int64
 }
 
 // graves has those rows. It is safe for concurrent use.
@@ -99,7 +133,7 @@ func (g *graves) forget(b *Batch) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for i := 0; len(g.rows) > 0 && !b.Injected() && i < len(b.Updates); i++ {
-		if u := &b.Updates[i]; u.Reason != kv.ReasonMaxAge {
+		if u := &b.Updates[i]; !isUnburiedExpiry(u) {
 			delete(g.rows, u.Key)
 		}
 	}
@@ -113,10 +147,11 @@ func (g *graves) next() map[string]grave {
 	return maps.Clone(g.rows)
 }
 
-func (g *graves) has(key string) bool {
+// get returns the zero value for a key that needs no marker.
+func (g *graves) get(key string) grave {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.rows[key] != grave{}
+	return g.rows[key]
 }
 
 // end drops a key, or all keys for good if the user may not write.
@@ -149,7 +184,7 @@ func (f *Follower) noteGraves(changes []repair.Change, log kv.LogInfo) (err erro
 func (f *Follower) noteMarkedGraves(updates []kv.Update) (err error) {
 	for i := 0; f.notes.hasTTLs && f.mirrors() && i < len(updates) && err == nil; i++ {
 		u := &updates[i]
-		isMarker := u.Reason == kv.ReasonMaxAge && !u.Version.IsUnknown()
+		isMarker := isUnburiedExpiry(u) && !u.Version.IsUnknown()
 		if isMarker && f.cfg.Tables.KindOf(u.Key) == protocol.RowMirrored && f.mayBury(f.log.latest.Load().info) {
 			err = f.noteGrave(u.Key, u.Version.Seq(), u.UnixNano+protocol.ExpiryGrace)
 		}
@@ -160,8 +195,8 @@ func (f *Follower) noteMarkedGraves(updates []kv.Update) (err error) {
 // noteGrave records a key if its row needs a marker at a server time.
 func (f *Follower) noteGrave(key string, revision uint64, now int64) error {
 	life, _, err := layout.ReadLifetime(f.cfg.Store, key)
-	row := grave{log: f.Logs().Updates, revision: revision, deadline: life.Deadline}
-	if life.IsShortened && life.Deadline <= now && f.sweeper.graves.add(key, row) {
+	row := grave{log: f.Logs().Updates, revision: revision, deadline: life.Deadline, until: life.ReplacedUntil}
+	if life.NeedsMarker && life.Deadline <= now && f.notes.graves.add(key, row) {
 		f.wg.Go(f.buryAll)
 	}
 	return err
@@ -184,7 +219,7 @@ func (g *graves) add(key string, row grave) (starts bool) {
 
 // buryAll writes markers until none is left. Each node takes the keys in another order.
 func (f *Follower) buryAll() {
-	g, nodes := &f.sweeper.graves, f.log.latest.Load().info.Consumers
+	g, nodes := &f.notes.graves, f.log.latest.Load().info.Consumers
 	pause := jitter.Below(time.Duration(max(nodes, 1)) * buryStagger)
 	for ; backoff.Sleep(f.ctx, pause) == nil; pause = sweepPace + jitter.Below(sweepPace) {
 		left := g.next()
@@ -195,12 +230,15 @@ func (f *Follower) buryAll() {
 			if s := f.Status(); !s.IsWatching() {
 				break
 			}
-			if !g.has(key) {
+			if g.get(key) != row {
 				continue
 			}
 			err := f.bury(f.ctx, key, row)
 			isDenied := f.logHas.Bulk.IsDenied(err)
-			if err != nil && !isDenied && !errors.Is(err, kv.ErrConflict) {
+			if errors.Is(err, kv.ErrConflict) { // the next round finds the newer message
+				continue
+			}
+			if err != nil && !isDenied {
 				break
 			}
 			g.end(key, isDenied)
@@ -214,16 +252,29 @@ func (f *Follower) bury(ctx context.Context, key string, row grave) error {
 	if !ok || !f.mayBury(f.log.latest.Load().info) {
 		return nil
 	}
+	var ttl time.Duration
+	if row.until != layout.Forever {
+		if ttl = time.Unix(0, row.until).Sub(f.ServerTime()); ttl <= 0 { // no value is left that could come back
+			return nil
+		}
+	}
 	last, err := b.Entry(ctx, key)
 	if err != nil && !errors.Is(err, kv.ErrKeyNotFound) {
 		return err
 	}
 	// Only the time shows a new log that the fold has yet to notice.
-	isLater := last.Op != kv.OpAgedOut && (last.Version.Seq() > row.revision || last.UnixNano > row.deadline)
-	if isLater || f.Logs().Bucket != row.log {
+	isLater := last.Version.Seq() > row.revision || last.UnixNano > row.deadline
+	switch {
+	case f.Logs().Bucket != row.log:
+		return nil
+	case isLater && !isUnburiedExpiry(&last.Update):
+		// A new row takes over the grave when it is committed. If this is a new log, that never happens.
+		wait, cancel := context.WithTimeout(ctx, sweepPace)
+		defer cancel()
+		_ = f.waitCursor(wait, last.Version.Seq())
 		return nil
 	}
 	at := bucket.WhileEvicted(kv.BatchDelete, last.Version)
-	_, err = b.Delete(bucket.AsBurial(ctx), key, kv.DeleteOptions{At: at})
+	_, err = b.Delete(bucket.AsBurial(ctx, ttl), key, kv.DeleteOptions{At: at})
 	return err
 }

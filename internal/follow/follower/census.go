@@ -117,7 +117,7 @@ func lastingMarkers(batches []*Batch) (markers []census.Marker) {
 		}
 		for i := range b.Updates {
 			u := &b.Updates[i]
-			if revision := u.Version.Seq(); u.Op.Removes() && u.TTL == 0 && revision > b.ListedTo {
+			if revision := u.Version.Seq(); u.Op != kv.OpPut && u.TTL == 0 && revision > b.ListedTo {
 				key := census.Hash(u.Key)
 				markers = append(markers, census.Marker{Key: key, Revision: revision, UnixNano: u.UnixNano})
 			}

@@ -7,7 +7,7 @@ import (
 
 	"github.com/typedfold/fold/internal/follow/kept"
 	"github.com/typedfold/fold/internal/follow/machine"
-	"github.com/typedfold/fold/internal/kv/parting"
+	"github.com/typedfold/fold/internal/kv/diverge"
 	"github.com/typedfold/fold/internal/store/safety"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/repair"
@@ -24,7 +24,7 @@ type Config struct {
 	// Journal, if set, is called on the worker before each Handler.BeginCommit. The store then records the TTLs of all rows.
 	Journal func(Upcoming)
 	// Parting learns what the watch delivers, and compares a mirror with its origin. It may be nil.
-	Parting *parting.Tracker
+	Parting *diverge.Tracker
 	// Store is optional. It supplies the position to resume from; without it Resume and Identity do.
 	Store    store.Store
 	Resume   kv.Cursor
@@ -61,6 +61,8 @@ type Config struct {
 	Keeps func(key string) bool
 	// KeptTables has those tables.
 	KeptTables []kept.Table
+	// Unchosen has the KeptTables in Scope for which the program has not said what a limit means.
+	Unchosen []kept.Table
 	// HasPeers is true if somebody makes an Attempt whenever Status.Filling is true.
 	HasPeers bool
 	// Safety keeps a copy of the store from before a recovery. IsSecret reports whether a key's table has secrets. Both

@@ -30,8 +30,9 @@
 //  2. Hooks run before the commit, so they see an update at least once. Status shows a cursor only after its commit and
 //     Publish, so whoever a wait wakes can read the rows. The settled revision comes with a batch, and shows with its commit.
 //  3. A doubt is committed no later than the cursor that passes it. A gap that may have held a delete marker adds a reason
-//     to the pending audit in the same batch. Only a comparison with the log, or an artifact, clears it. The machine holds
-//     the other kinds too (machine.Doubts). This package reports their causes, stores them and times the audits.
+//     to the pending audit in the same batch. Only a comparison with the log, a peer's rows or a restore clears it.
+//     The machine holds the other kinds too (machine.Doubts). This package reports their causes, stores them and times
+//     the audits.
 //  4. Injected changes never move the cursor. A repair's outcome is committed after all of its changes, so a repair that is
 //     interrupted runs again.
 //  5. Background work can be out of date when it arrives. A change names the row version that it is based on, and is skipped

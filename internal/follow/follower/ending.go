@@ -1,34 +1,42 @@
 package follower
 
 import (
-	"context"
-	"sync"
+	"math"
+	"time"
 
 	"github.com/typedfold/fold/internal/kv/eviction"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
-	"github.com/typedfold/fold/runtime/protocol"
-	"github.com/typedfold/fold/runtime/store"
 )
 
-// This file decides about a row that the log lacks after the fold has missed writes. Take a log with only TTLs:
+// This file is about a log whose only limit is TTLs. A TTL is a scheduled delete:
 //
 //	revision 5   a = 1               ◄ the cursor of a node that is stopped
 //	revision 6   a = 2, with a TTL   expired
 //
-// The node knows of no TTL for its row a. But nothing else removes a value from this log, so the row has ended, or was
-// deleted. That is untrue of a row that a former max age or size limit has evicted. Such limits remove only from the
-// head of a log, so the fold records where that was when it first saw the log without them.
+// The node knows of no TTL for its row a, and can't tell whether the row has expired or was deleted. It need not, since
+// the row is gone either way. So its tables keep nothing that the log lacks, and an audit ends every doubt, as on a log
+// without TTLs.
 //
-// A limit can also come and go unseen. It would have removed all earlier messages too, so a row has surely ended if the
-// log still has an earlier one. If the log's oldest rows are gone, the fold takes a single one for ended. It keeps
-// several, as unconfirmed, since it may have their only copy.
+// There are two exceptions. A table with ON_AGE_OUT_KEEP keeps its expired rows. And a store that has seen a max age or
+// a size limit evict goes on keeping its rows after the limit is removed. Older stores have not recorded such a limit.
+// But a limit removes only from the head of a log, so each store records where that was when it first saw the log
+// without one.
+
+// boundedToAtStart returns a store's record. An older store has none, and needs no bound if its log never evicted.
+func boundedToAtStart(record string, facts layout.Facts) layout.BoundedTo {
+	mayHaveEvicted := facts.Cursor.SeenEvicting || facts.Log.AgeLimit != 0 || facts.Log.Floor != kv.Floor{}
+	if record == "" && !mayHaveEvicted {
+		return layout.BoundedTo{Log: facts.Log.CreatedUnixNano}
+	}
+	return layout.ParseBoundedTo(record)
+}
 
 // nextBoundedTo returns the record after a reading of the log.
 func nextBoundedTo(was layout.BoundedTo, log kv.LogInfo) layout.BoundedTo {
 	created := log.Created.UnixNano()
 	switch {
-	case !eviction.Of(log.Retention).OnlyByTTL():
+	case eviction.Of(log.Retention).Bounded(), log.Retention.Unknown:
 		return layout.BoundedTo{}
 	case was.Log == created:
 		return was
@@ -39,69 +47,83 @@ func nextBoundedTo(was layout.BoundedTo, log kv.LogInfo) layout.BoundedTo {
 // boundedToRecord returns the value of layout.MetaBoundedTo, as of the latest reading. It belongs to the loop.
 func (f *Follower) boundedToRecord() string {
 	bounded := *f.boundedTo.Load()
-	if latest := f.log.latest.Load(); !latest.at.IsZero() && f.cfg.EndsWithTTL != nil {
+	if latest := f.log.latest.Load(); !latest.at.IsZero() && f.cfg.Tables.OnlyTTLs != nil {
 		bounded = nextBoundedTo(bounded, latest.info)
 		f.boundedTo.Store(new(bounded))
 	}
 	return bounded.Record()
 }
 
-// voidsBoundedTo reports whether a reading contradicts the record, which must then be committed.
-func (f *Follower) voidsBoundedTo(log kv.LogInfo) bool {
+// changesExpiredRecords reports whether a reading contradicts one of this file's records, which must then be committed.
+func (f *Follower) changesExpiredRecords(log kv.LogInfo) bool {
+	if f.cfg.Tables.OnlyTTLs == nil {
+		return false
+	}
 	was := *f.boundedTo.Load()
-	return f.cfg.EndsWithTTL != nil && was.Log != 0 && nextBoundedTo(was, log) != was
+	return (was.Log != 0 && nextBoundedTo(was, log) != was) || f.expiredAt(log) != *f.expired.Load()
 }
 
-// hasEnded implements repair.Tables.HasEnded.
-func (f *Follower) hasEnded(ctx context.Context, log kv.LogInfo) func(key string, revision uint64) bool {
-	bounded := *f.boundedTo.Load()
-	isKnown := bounded.Log != 0 && nextBoundedTo(bounded, log) == bounded
-	if log.Reserved > 0 { // a fence record never expires, so First says nothing about a limit
-		isKnown = isKnown && !f.fill.wasBounded.Load()
+// onlyTTLs implements repair.Tables.OnlyTTLs.
+func (f *Follower) onlyTTLs(log kv.LogInfo) (after uint64, ever bool) {
+	if !eviction.Of(log.Retention).OnlyByTTL() {
+		return math.MaxUint64, false
 	}
-	first := sync.OnceValue(func() uint64 { return f.firstMortal(ctx, log) })
-	mayEnd := func(key string, revision uint64) bool {
-		return isKnown && revision > bounded.Revision && f.cfg.EndsWithTTL(key)
+	after = nextBoundedTo(*f.boundedTo.Load(), log).Revision
+	wasBounded := f.fill.wasBounded.Load() || eviction.EvictedUnderRemovedLimit(f.log.getIdentity(), log.Retention)
+	switch {
+	case !wasBounded:
+		return after, true
+	case log.Reserved > 0: // a fence record never expires, so First says nothing about a limit
+		return math.MaxUint64, false
 	}
-
-	isAlone := sync.OnceValue(func() bool {
-		gone := 0
-		err := store.EachRow(ctx, f.cfg.Store, kv.AllKeys(), func(key string, r store.Record) (bool, error) {
-			if r.Version.Seq() >= first() || !mayEnd(key, r.Version.Seq()) {
-				return true, nil
-			}
-			ttl, err := store.TTLOf(f.cfg.Store, key, r.Version.Seq())
-			if ttl <= 0 {
-				gone++
-			}
-			return gone < 2, err
-		})
-		return err == nil && gone < 2
-	})
-	return func(key string, revision uint64) bool {
-		return mayEnd(key, revision) && (revision >= first() || isAlone())
-	}
+	return max(after, max(log.First, 1)-1), false // the limit may have come back unseen
 }
 
-// firstMortal returns the log's first revision that is not of a reserved key, or a later one if it can't tell.
-func (f *Follower) firstMortal(ctx context.Context, log kv.LogInfo) uint64 {
-	const maxReads = 16
-	if log.Reserved == 0 {
-		return log.First
+// expiredAt returns layout.Facts.Expired for a reading of the log.
+func (f *Follower) expiredAt(log kv.LogInfo) layout.Expired {
+	if f.cfg.Tables.OnlyTTLs == nil {
+		return layout.NotOnlyTTLs
 	}
-	from := log.First
-	for i := 0; i < maxReads && f.logHas.Seeker != nil; i++ {
-		e, err := f.logHas.Seeker.EntryFrom(ctx, from)
-		if err != nil {
-			break
-		}
-		if !kv.Reserved(e.Key) && e.TTL >= 0 {
-			return e.Version.Seq()
-		}
-		from = e.Version.Seq() + 1
-		if e.Key == kv.FenceKey(0) { // one batch has written all keys of the record
-			from += protocol.FenceKeys - 1
-		}
+	if _, ever := f.onlyTTLs(log); !ever {
+		return layout.NotOnlyTTLs
 	}
-	return log.Last + 1
+	return f.expiredByTables()
+}
+
+// expiredByTables returns layout.Facts.Expired for a log that has only TTLs.
+func (f *Follower) expiredByTables() layout.Expired {
+	if f.cfg.Tables.Outlives != nil {
+		return layout.ExpiredKept
+	}
+	return layout.ExpiredGone
+}
+
+// latestExpired is expiredAt for the latest reading. Without one, it goes by the store's record.
+func (f *Follower) latestExpired() layout.Expired {
+	if latest := f.log.latest.Load(); !latest.at.IsZero() {
+		return f.expiredAt(latest.info)
+	}
+	return *f.expired.Load()
+}
+
+// expiredRecord returns the value of layout.MetaExpired. It belongs to the loop.
+func (f *Follower) expiredRecord() string {
+	expired := f.latestExpired()
+	f.expired.Store(&expired)
+	return string(expired)
+}
+
+// keepsNothing reports whether the log has only TTLs, and no table outlives them.
+func (f *Follower) keepsNothing() bool { return f.latestExpired() == layout.ExpiredGone }
+
+// sweepSlack allows for the clocks of a log's servers, and for a TTL that ends during a listing.
+const sweepSlack = 2 * time.Second
+
+// isLeftToSweep implements repair.Tables.IsLeftToSweep.
+func (f *Follower) isLeftToSweep(key string, now time.Time) bool {
+	if f.cfg.EndsWithTTL == nil || !f.cfg.EndsWithTTL(key) {
+		return false
+	}
+	life, _, _ := layout.ReadLifetime(f.cfg.Store, key) // the commits report a failing store
+	return life.Deadline != 0 && life.Deadline <= now.Add(sweepSlack).UnixNano()
 }

@@ -10,12 +10,11 @@ import (
 	"github.com/typedfold/fold/internal/follow/machine"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/kv"
-	"github.com/typedfold/fold/runtime/repair"
 	"github.com/typedfold/fold/runtime/store"
 )
 
 // This file records which evicted updates the store may have missed, and holds the fold back while its peers may
-// supply them. Package heal asks the peers, in an Attempt after each first load and each loss.
+// supply them. Package peers asks the peers, in an Attempt after each first load and each loss.
 //
 // A new store is still in its first load until an attempt releases it, also after a restart. A store that has served
 // before waits only until an attempt has ended, whatever its result.
@@ -34,6 +33,10 @@ type fillState struct {
 	// epoch changes when record starts over, which voids a running attempt. restored is true while that is due.
 	epoch    uint64
 	restored bool
+	// exporterBeganAfter is repair.Outcome.BeganAfter of the last repair.
+	exporterBeganAfter uint64
+	// skipped is repair.Outcome.Skipped until the record has it.
+	skipped bool
 
 	// lack is why a new store can't be released, or nil.
 	lack atomic.Pointer[error]
@@ -47,17 +50,17 @@ type fillState struct {
 	neverEvicted atomic.Bool
 }
 
-// loadFill reads the state from the store.
-func (f *Follower) loadFill(facts layout.Facts) (err error) {
+// loadFill reads the state from the store. beginsToKeep is true if the store has dropped rows that a table now keeps.
+func (f *Follower) loadFill(facts layout.Facts, beginsToKeep bool) (err error) {
 	s := &f.fill
 	if s.record, err = kept.ReadRecord(f.cfg.Store, facts); err != nil {
 		return err
 	}
 	s.settled = facts.Settled
-	if doubt := layout.Doubt(f.draft.PendingAudit); facts.Mirror && doubt != 0 { // it has dropped what it now keeps
+	if doubt := layout.Doubt(f.draft.PendingAudit); beginsToKeep && doubt != 0 {
 		s.record.Missed = kept.AtFirstLoad(doubt)
 	}
-	if !f.cfg.HasPeers || f.cfg.Adopted != nil {
+	if !f.cfg.HasPeers {
 		return nil
 	}
 
@@ -76,10 +79,26 @@ func (f *Follower) loadFill(facts layout.Facts) (err error) {
 func (f *Follower) lackPath() string { return store.SidePath(f.cfg.Store.Info().Path, layout.LackFile) }
 
 // startOver replaces what the store has missed, since its rows now have another origin.
-func (s *fillState) startOver(missed kept.Missed) {
+func (f *Follower) startOver(missed kept.Missed, deletes kept.Deletes) {
+	s := &f.fill
+	missed.Deletes = deletes
+	f.deleted.epoch++
 	s.record, s.settled, s.triedTo, s.restored = kept.Record{Missed: missed}, 0, 0, false
 	s.declined = nil
 	s.epoch++
+}
+
+// startOverAt is for a watch that reads all of a log with a last revision.
+func (f *Follower) startOverAt(last uint64) {
+	if f.repairs.permit.KeptTo == 0 {
+		f.startOver(kept.AtFirstLoad(last), kept.AllDeletes)
+		f.fill.wasBounded.Store(false)
+		return
+	}
+
+	// After a rollback, the store keeps its beginning, and so still meets the markers of its rows.
+	before := f.fill.record.EvictedUpTo(last)
+	f.startOver(kept.Missed{Gaps: before.Gaps, Parts: before.Parts}.Lose(0, last), kept.SomeDeletes)
 }
 
 // noteMissed brings the record in line with the machine's doubts.
@@ -87,23 +106,30 @@ func (f *Follower) noteMissed() {
 	s, lostUpTo := &f.fill, f.m.LostUpTo()
 	switch {
 	case s.restored && f.m.TakingOver():
-		// The store now misses only what both it and the exporter have missed. A new one counts as begun in time, since
-		// an artifact is a way out of the wait, however old it is.
+		// The store now misses only what both it and the exporter have missed. A new one counts as begun with the
+		// exporter, so an artifact of any age ends the wait for the rows that its exporter could have.
 		missed := s.record.Lose(s.settled, lostUpTo).EvictedUpTo(lostUpTo)
 		if f.repairs.startedAt.IsNone() {
-			missed = kept.Missed{}.Lose(0, lostUpTo)
+			missed = kept.AtFirstLoad(min(s.exporterBeganAfter, lostUpTo)).Lose(0, lostUpTo)
 		}
-		s.startOver(missed)
+		f.startOver(missed, kept.SomeDeletes)
 	case lostUpTo == 0 && !s.awaits:
 		s.record = kept.Record{}
 	case lostUpTo > s.record.AsOf:
+		if s.record.AsOf == 0 { // the store lacks no row, so it has needed no record of a delete so far
+			s.record.Deletes = kept.AllDeletes
+		}
 		s.record.Missed = s.record.Lose(max(s.record.AsOf, s.settled), lostUpTo)
+	}
+	if s.skipped && f.watch != nil { // a first watch starts over
+		s.record.Skipped, s.skipped = lostUpTo != 0, false
 	}
 }
 
 // missedRecord returns the value of layout.MetaMissed.
-func (f *Follower) missedRecord() string {
+func (f *Follower) missedRecord(cursor kv.Cursor) string {
 	f.noteMissed()
+	f.planDeletes(cursor)
 	if f.m.LostUpTo() == 0 && !f.fill.awaits {
 		return ""
 	}
@@ -117,7 +143,7 @@ func (f *Follower) isFilling() bool {
 		return true
 	}
 	isUntried := f.cfg.HasPeers && f.m.LostUpTo() > f.fill.triedTo
-	return isUntried && f.policy(f.Retention(), kv.Cursor{SeenEvicting: f.m.SeenEvicting()}).HasKeptRows()
+	return isUntried && f.keepsRowsAt(kv.Cursor{SeenEvicting: f.m.SeenEvicting()})
 }
 
 // SetLack records why a new store can't be released. nil ends that.
@@ -175,15 +201,22 @@ type Attempt struct {
 	// AwaitsRows is that of Status, and PurgeSeen that of layout.Facts, if a peer can end it.
 	AwaitsRows bool
 	PurgeSeen  uint64
+	// SawPurge is true if it is layout.AnyRevision, which only the rows of a new confirmation end.
+	SawPurge     bool
+	confirmation layout.Confirmation
 }
 
 // BeginAttempt needs a fold whose Status.Loaded is true.
 func (f *Follower) BeginAttempt(ctx context.Context) (*Attempt, error) {
-	a := &Attempt{f: f}
-	if seen := f.log.purgeSeen.get(); seen != layout.AnyRevision {
-		a.PurgeSeen = seen
+	confirmation, err := layout.ConfirmationOf(f.cfg.Store)
+	if err != nil {
+		return nil, err
 	}
-	err := a.change(ctx, true, func() machine.Input {
+	a := &Attempt{f: f, confirmation: confirmation, PurgeSeen: f.log.purgeSeen.get()}
+	if a.PurgeSeen == layout.AnyRevision {
+		a.PurgeSeen, a.SawPurge = 0, true
+	}
+	err = a.change(ctx, true, func() machine.Input {
 		a.epoch, a.AwaitsRows = f.fill.epoch, f.fill.awaits
 		a.AsOf = max(f.fill.record.AsOf, a.PurgeSeen)
 		if a.AsOf == 0 {
@@ -344,54 +377,4 @@ func (a *Attempt) filled(checked bool, inherited kv.AuditReason) machine.Input {
 		f.audits.loadDoubt = 0
 	}
 	return machine.Filled{AsOf: a.AsOf, Checked: checked, Whole: whole, Inherited: inherited}
-}
-
-// marksAtOnce is how many marks Confirm removes in one commit.
-const marksAtOnce = 4096
-
-// Confirm declares the store's rows correct, on an operator's word.
-func (a *Attempt) Confirm(ctx context.Context) error {
-	f := a.f
-	snap, err := f.cfg.Store.Snapshot()
-	if err != nil {
-		return err
-	}
-	confirmation, err := layout.NewConfirmation(snap)
-	if err = errors.Join(err, snap.Close()); err != nil {
-		return err
-	}
-	if err := a.change(ctx, false, func() machine.Input { return a.filled(true, a.otherReasons()) }); err != nil {
-		return err
-	}
-
-	for more := true; more; {
-		marks := &pageChanges{asOf: a.AsOf}
-		all := store.WithPrefix([]byte{byte(store.SpaceUnconfirmed)})
-		err := store.Each(ctx, f.cfg.Store, all, func(it store.Iterator) (bool, error) {
-			confirmed := repair.Change{Update: kv.Update{Key: store.NATSKey(it.Key())}, Note: repair.NoteConfirmed}
-			marks.changes = append(marks.changes, confirmed)
-			return len(marks.changes) < marksAtOnce, nil
-		})
-		if err == nil {
-			err = a.commit(ctx, marks)
-		}
-		if err != nil || marks.doubted {
-			return errors.Join(err, ErrInterrupted)
-		}
-		more = len(marks.changes) == marksAtOnce
-	}
-
-	err = a.change(ctx, false, func() machine.Input {
-		if k := f.cfg.Safety; k != nil {
-			k.Record(confirmation)
-		}
-		scope := kept.PrefixesOf(f.cfg.Scope)
-		f.fill.record.Missed = f.fill.record.Filled(scope, scope, kept.Missed{}, a.AsOf)
-		f.log.purgeSeen.clear(layout.AnyRevision)
-		return a.filled(true, 0)
-	})
-	if err != nil {
-		return err
-	}
-	return a.commit(ctx, &pageChanges{})
 }

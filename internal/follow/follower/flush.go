@@ -12,7 +12,6 @@ import (
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/sys/failure"
 	"github.com/typedfold/fold/runtime/kv"
-	"github.com/typedfold/fold/runtime/repair"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -128,6 +127,9 @@ func (f *Follower) apply(flush machine.Flush) (err error) {
 		if ops, err = f.notes.appendOps(ops, f.cfg.Store, f.cfg.Tables, f.flush.batches); err != nil {
 			return fmt.Errorf("read the marks of unconfirmed rows: %w", err)
 		}
+		if ops, err = f.appendDeletes(ops); err != nil {
+			return fmt.Errorf("read the record of deletes: %w", err)
+		}
 		if err := f.noteMarkedGraves(b.Updates); err != nil {
 			return fmt.Errorf("read the records of TTLs: %w", err)
 		}
@@ -162,6 +164,7 @@ func (f *Follower) apply(flush machine.Flush) (err error) {
 // noteCommit updates what the follower derives from the committed updates.
 func (f *Follower) noteCommit(flush machine.Flush) {
 	f.notes.committed()
+	f.deleted.committed()
 	f.baselines.committed()
 	f.safetyCommitted(flush)
 	newest := f.newestRow.Load()
@@ -171,11 +174,13 @@ func (f *Follower) noteCommit(flush machine.Flush) {
 		}
 	}
 	f.newestRow.Store(newest)
-	takesArtifacts := f.cfg.Repair.Mode == repair.Continue && f.cfg.Repair.Source != nil
-	takesPages := f.cfg.HasPeers && layout.Doubt(flush.PendingAudit) != 0 &&
-		f.policy(f.Retention(), flush.Cursor).HasKeptRows()
-	maySettle := (takesArtifacts && flush.PendingAudit.Why != 0) || takesPages || f.fill.paging.Load() > 0
-	mayReread := f.mirrors() && f.audits.running.Load()
+	for _, b := range f.flush.batches {
+		f.noteExpiries(b.Updates)
+		f.noteUnknownKeys(b.Updates, flush.Cursor)
+	}
+	takesPages := f.cfg.HasPeers && layout.Doubt(flush.PendingAudit) != 0 && f.keepsRowsAt(flush.Cursor)
+	maySettle := takesPages || f.fill.paging.Load() > 0
+	mayReread := f.audits.running.Load() && (f.mirrors() || f.latestExpired() != layout.NotOnlyTTLs)
 	f.deletes.committed(f.flush.batches, flush.Cursor.Revision(), maySettle || mayReread)
 	if f.sweeper == nil {
 		return
@@ -183,7 +188,7 @@ func (f *Follower) noteCommit(flush machine.Flush) {
 	f.noteTTLs()
 	for _, b := range f.flush.batches {
 		f.sweeper.rows.Add(b.Updates)
-		f.sweeper.graves.forget(b)
+		f.notes.graves.forget(b)
 		if len(b.notes()) > 0 { // deadlines may have changed
 			f.sweeper.rows.Reset()
 		}

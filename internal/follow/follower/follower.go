@@ -8,14 +8,14 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/follow/badrow"
-	"github.com/typedfold/fold/internal/follow/kept"
 	"github.com/typedfold/fold/internal/follow/machine"
 	"github.com/typedfold/fold/internal/follow/start"
-	"github.com/typedfold/fold/internal/kv/parting"
+	"github.com/typedfold/fold/internal/kv/bucket"
+	"github.com/typedfold/fold/internal/kv/diverge"
 	"github.com/typedfold/fold/internal/kv/settle"
 	"github.com/typedfold/fold/internal/store/capability"
+	"github.com/typedfold/fold/internal/store/catchup"
 	"github.com/typedfold/fold/internal/store/layout"
-	"github.com/typedfold/fold/internal/store/turns"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/sys/jitter"
 	"github.com/typedfold/fold/runtime/kv"
@@ -61,6 +61,12 @@ type Follower struct {
 	sweeper   *sweeper // nil if no row can expire
 
 	boundedTo atomic.Pointer[layout.BoundedTo]
+	expired   atomic.Pointer[layout.Expired] // as last recorded
+	seenTTL   *bucket.SeenTTL                // may be nil
+	// uncheckedTo is the result of UncheckedGap.
+	uncheckedTo atomic.Uint64
+	others      otherTables
+	expiries    expiryRisk
 	// resumed is true if the store had a cursor at the start.
 	resumed          bool
 	connectionClosed atomic.Bool
@@ -75,7 +81,7 @@ type Follower struct {
 	draft     Status // the next status to publish
 	lag       lag
 	watch     *openWatch
-	turns     *turns.Queue      // nil once a watch has opened: a fold that is being read must not wait after a lost watch
+	turns     *catchup.Queue    // nil once a watch has opened: a fold that is being read must not wait after a lost watch
 	lostAt    time.Time         // when the last watch ended; zero while one is open
 	watermark kv.Watermark      // the last one of that watch, or of the last process
 	batches   map[uint64]*Batch // queued, by ID
@@ -95,6 +101,7 @@ type Follower struct {
 	transience transientRecord
 	safety     safetyState
 	fill       fillState
+	deleted    deleteRecord
 
 	refill     refillSearch              // belongs to the running repair
 	backlogDue atomic.Pointer[time.Time] // see expectBacklog
@@ -103,7 +110,7 @@ type Follower struct {
 // New returns a Follower that does nothing until Run.
 func New(cfg Config) *Follower {
 	cfg.Repair.Chunk = cmp.Or(cfg.Repair.Chunk, cfg.Limits.MaxUpdates)
-	cfg.Parting = cmp.Or(cfg.Parting, new(parting.Tracker))
+	cfg.Parting = cmp.Or(cfg.Parting, new(diverge.Tracker))
 	cfg.Limits.HasStore, cfg.Limits.Windowed, cfg.Limits.Extends = cfg.Store != nil, cfg.Window > 0, cfg.Deriver != nil
 	cfg.Limits.CanRepair = cfg.Store != nil && (cfg.Reader != nil || cfg.NewRepairer != nil)
 	cfg.Limits.AuditsUnproven = cfg.Tables.Kind != nil || cfg.Tables.OfSession != nil || cfg.Repair.Mode == repair.Continue
@@ -113,6 +120,7 @@ func New(cfg Config) *Follower {
 	f := &Follower{
 		cfg:        cfg,
 		logHas:     capability.OfBucket(cfg.Watcher),
+		seenTTL:    bucket.SeenTTLOf(cfg.Watcher),
 		inbox:      make(chan event, 16),
 		noWait:     make(chan struct{}),
 		quit:       make(chan struct{}),
@@ -129,8 +137,9 @@ func New(cfg Config) *Follower {
 	f.log.setIdentity(cfg.Identity)
 	f.log.latest.Store(&reading{})
 	f.boundedTo.Store(new(layout.BoundedTo))
-	if cfg.EndsWithTTL != nil {
-		f.cfg.Tables.HasEnded = f.hasEnded
+	f.expired.Store(new(layout.NotOnlyTTLs))
+	if hasTables := cfg.InTable != nil; hasTables && cfg.Reader != nil && !cfg.Tables.Mirror {
+		f.cfg.Tables.OnlyTTLs, f.cfg.Tables.IsLeftToSweep = f.onlyTTLs, f.isLeftToSweep
 	}
 	if cfg.Store != nil {
 		f.draft.Cursor, f.loadErr = cfg.Store.Cursor(), f.load()
@@ -298,8 +307,7 @@ func (f *Follower) opened(ow *openWatch) {
 	f.log.opened(ow.reading)
 	if ow.after.IsNone() {
 		f.draft.Head = 0 // the log may have been replaced
-		f.fill.startOver(kept.AtFirstLoad(info.Last))
-		f.fill.wasBounded.Store(false)
+		f.startOverAt(info.Last)
 	}
 	f.noteBounded(known, info)
 	f.draft.Head = max(f.draft.Head, info.Last)

@@ -26,8 +26,8 @@ func (f *Follower) caughtUp(e machine.CaughtUp) {
 		f.wg.Go(f.settle)
 	}
 	if e.Relisted {
-		isRecorded := f.cfg.HasPeers && f.m.LostUpTo() != 0
-		f.wg.Go(func() { f.checkRelist(isRecorded) })
+		isRecorded, whole := f.cfg.HasPeers && f.m.LostUpTo() != 0, f.repairs.permit.Whole
+		f.wg.Go(func() { f.checkRelist(isRecorded, whole) })
 	}
 }
 

@@ -39,7 +39,7 @@ func TestChangeAppliesOnlyToTheExpectedVersion(t *testing.T) {
 		{"none", kv.Version{}, true, false},
 		{"none", kv.Version{}, false, true},
 	} {
-		got, err := f.stillApplies(&repair.Change{Update: kv.Update{Key: c.key, Op: kv.OpDelete}, Expect: c.expect, ExpectUnknown: c.unknown})
+		got, err := f.stillApplies(&repair.Change{Key: c.key, Op: kv.OpDelete, Expect: c.expect, ExpectUnknown: c.unknown})
 		if err != nil || got != c.want {
 			t.Errorf("%s, expect %v %t: %t, err %v", c.key, c.expect, c.unknown, got, err)
 		}

@@ -2,7 +2,7 @@ package follower
 
 import (
 	"context"
-	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/typedfold/fold/internal/follow/kept"
@@ -47,8 +47,18 @@ func (f *Follower) KeepsRows() bool {
 	if f.cfg.Owned != nil { // every table has an owner or drops rows
 		return false
 	}
-	latest := f.log.latest.Load()
-	return !latest.at.IsZero() && f.Policy(latest.info.Retention).HasKeptRows()
+	return !f.log.latest.Load().at.IsZero() && f.keepsRowsAt(f.Status().Cursor)
+}
+
+// keepsRowsAt reports whether a limit or a TTL may leave the store with rows that the log lacks.
+func (f *Follower) keepsRowsAt(cursor kv.Cursor) bool {
+	policy := f.policy(f.Retention(), cursor)
+	return policy.HasKeptRows() || (f.cfg.Tables.Outlives != nil && policy.ByTTL())
+}
+
+// KeepsEvictedRows reports whether a table may keep rows that a max age or a size limit has evicted.
+func (f *Follower) KeepsEvictedRows() bool {
+	return f.KeepsRows() && f.Policy(f.Retention()).HasKeptRows()
 }
 
 // Policy returns how a log with these settings evicts, with what the fold has seen of its earlier ones.
@@ -61,7 +71,9 @@ func (f *Follower) policy(r kv.Retention, cursor kv.Cursor) eviction.Policy {
 // noteBounded records a reading that makes fillState.wasBounded true, and reports whether it is the first.
 func (f *Follower) noteBounded(known kv.LogIdentity, log kv.LogInfo) (first bool) {
 	policy := eviction.Of(log.Retention)
-	hasEvicted := (policy.Bounded() && policy.HasEvicted()) || eviction.EvictedUnderRemovedLimit(known, log.Retention)
+	mayEvictUnnoticed := policy.ByTTL() // a TTL hides the max age in the identity's floor
+	hasEvicted := (policy.Bounded() && (policy.HasEvicted() || mayEvictUnnoticed)) ||
+		eviction.EvictedUnderRemovedLimit(known, log.Retention)
 	return f.cfg.Owned == nil && hasEvicted && !f.fill.wasBounded.Swap(true)
 }
 
@@ -100,13 +112,40 @@ func (s *Status) IsWatching() bool {
 // KeptTables returns the tables that keep evicted rows.
 func (f *Follower) KeptTables() []kept.Table { return f.cfg.KeptTables }
 
-// DroppedPatterns returns the key patterns of the tables that drop evicted rows.
-func (f *Follower) DroppedPatterns() []string { return strings.Fields(f.cfg.MirroredID) }
-
-// StoresRow reports whether the store keeps an evicted row at key. It does so for a key of no table too.
+// StoresRow reports whether the store keeps an evicted row at key. It does so for a key of no table too, unless a peer
+// drops that.
 func (f *Follower) StoresRow(key string) bool {
-	return f.cfg.Tables.KindOf(key) != protocol.RowMirrored
+	return f.cfg.Tables.KindOf(key) != protocol.RowMirrored && !f.isDroppedByPeer(key)
 }
+
+// CheckChoice returns a *kept.ChoiceError if the latest reading shows a limit for which a table has no choice.
+func (f *Follower) CheckChoice() error {
+	return kept.CheckChoice(f.cfg.Unchosen, f.log.latest.Load().info)
+}
+
+// Unchosen returns Config.Unchosen.
+func (f *Follower) Unchosen() []kept.Table { return f.cfg.Unchosen }
+
+// expiryRisk is the earliest server time at which a row that outlives its TTL needs a marker, among the rows that were
+// committed since it was last taken. It is 0 for none.
+type expiryRisk struct{ atomic.Int64 }
+
+// noteExpiries adds committed updates to that time.
+func (f *Follower) noteExpiries(updates []kv.Update) {
+	for i := range updates {
+		u := &updates[i]
+		if u.Op != kv.OpPut || u.TTL <= 0 || !f.outlivesTTL(u.Key) {
+			continue
+		}
+		begins := kept.ExpiryRiskBegins(u.UnixNano, u.Lifetime())
+		for was := f.expiries.Load(); (was == 0 || begins < was) && !f.expiries.CompareAndSwap(was, begins); {
+			was = f.expiries.Load()
+		}
+	}
+}
+
+// TakeExpiryRisk returns the expiryRisk, and resets it.
+func (f *Follower) TakeExpiryRisk() int64 { return f.expiries.Swap(0) }
 
 // PurgeSeen returns layout.Facts.PurgeSeen.
 func (f *Follower) PurgeSeen() uint64 { return f.log.purgeSeen.get() }

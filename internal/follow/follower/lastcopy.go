@@ -22,6 +22,14 @@ func (f *Follower) Scope() kv.Scope { return f.cfg.Scope }
 // LogCreated returns the creation time of the log that the fold's rows come from, or 0 if that is unknown.
 func (f *Follower) LogCreated() int64 { return f.log.getIdentity().CreatedUnixNano }
 
+// LastWritten returns the server's time of the last message that the fold has applied, or 0.
+func (f *Follower) LastWritten() (unixNano int64) {
+	for _, s := range f.log.getIdentity().Samples { // the last message is always among them
+		unixNano = max(unixNano, s.UnixNano)
+	}
+	return unixNano
+}
+
 // rowFate is what a changed log has for a row of the store.
 type rowFate int
 

@@ -23,7 +23,7 @@ func TestFirstMissing(t *testing.T) {
 	} {
 		fates := map[string]rowFate{}
 		for fate, keys := range map[rowFate]string{rowLost: c.lost, rowPresent: c.present, rowRestored: c.restored} {
-			for _, key := range strings.Fields(keys) {
+			for key := range strings.FieldsSeq(keys) {
 				fates[key] = fate
 			}
 		}

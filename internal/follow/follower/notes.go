@@ -13,11 +13,12 @@ import (
 )
 
 // rowNotes maintains what a store records beside its rows: their TTLs, and the marks of unconfirmed ones. While there
-// are none, an update needs no work. It belongs to the worker, except for unconfirmed.
+// are none, an update needs no work. It belongs to the worker, except for unconfirmed and graves.
 type rowNotes struct {
 	hasTTLs     bool
 	unconfirmed atomic.Int64
 	delta       int64 // of the commit in progress
+	graves      graves
 }
 
 func (n *rowNotes) load(g store.Getter) (err error) {
@@ -33,7 +34,7 @@ func (n *rowNotes) load(g store.Getter) (err error) {
 func (n *rowNotes) appendOps(ops []store.Op, g store.Getter, tables repair.Tables, batches []*Batch) ([]store.Op, error) {
 	var marks map[string]bool // what each key's mark becomes
 	n.delta = 0
-	shortenings := newShortenings(g, batches)
+	shortenings := newShortenings(g, &n.graves, batches)
 	if n.unconfirmed.Load() > 0 || slices.ContainsFunc(batches, (*Batch).Injected) {
 		marks = map[string]bool{}
 	}
@@ -48,10 +49,10 @@ func (n *rowNotes) appendOps(ops []store.Op, g store.Getter, tables repair.Table
 			if (n.hasTTLs || u.TTL != 0) && (changesTTL || tables.KindOf(u.Key) == protocol.RowMirrored) {
 				ops = n.appendTTL(ops, u)
 			}
-			if shortens, err := shortenings.see(u); err != nil {
+			if life, err := shortenings.see(u); err != nil {
 				return ops, err
-			} else if shortens {
-				layout.MarkShortened(&ops[len(ops)-1])
+			} else if life.ReplacedUntil != 0 {
+				layout.MarkShortened(&ops[len(ops)-1], life)
 			}
 			if n.unconfirmed.Load() > 0 && u.Op != kv.OpAgedOut {
 				marks[u.Key] = false
@@ -92,7 +93,7 @@ func (n *rowNotes) committed() { n.unconfirmed.Add(n.delta) }
 // maxDeletes bounds the memory of recentDeletes. Past it, all are forgotten.
 const maxDeletes = 1 << 17
 
-// recentDeletes remembers the deletes that the watch delivered, so that a value from an artifact or an earlier read does not
+// recentDeletes remembers the deletes that the watch delivered, so that a value from a page or an earlier read does not
 // undo one. It belongs to the worker, except for since.
 type recentDeletes struct {
 	since atomic.Uint64 // every delete after this revision is in keys

@@ -36,6 +36,10 @@ type Pass struct {
 	prefixes []string
 	// own is what the store may have missed, and theirs what the peer may have.
 	own, theirs kept.Missed
+	// left is what the store will still have missed after the pass.
+	left kept.Missed
+	// heedsDeletes is false if the peer's rows count even against a recorded delete.
+	heedsDeletes, onlyAdds bool
 	// trustsCursor is true if the store may decline rows that its cursor has passed. outdated has their revisions.
 	trustsCursor bool
 	outdated     kept.Revisions
@@ -56,28 +60,48 @@ func (a *Attempt) BeginPass(offer *kept.Offer, prefixes []string, onlyAdds bool)
 		return nil, err
 	}
 
-	p := &Pass{Attempt: a, offer: offer, prefixes: prefixes, own: a.Missed, marking: marking}
+	p := &Pass{Attempt: a, offer: offer, prefixes: prefixes, own: a.Missed, marking: marking, onlyAdds: onlyAdds}
+	p.left = a.Filled(kept.PrefixesOf(f.cfg.Scope), prefixes, offer.Missed, a.AsOf)
 	p.theirs = offer.Missed.Lose(a.AsOf, math.MaxUint64)
 	isConfirmed := offer.Confirmation.Revision > own.Revision
 	if k := f.cfg.Safety; isConfirmed && k != nil {
 		p.confirming = k.BeginConfirmation(offer.Confirmation, f.log.latest.Load().info)
 	}
 	// The operator has chosen the peer's rows, or the store does not know what it has missed.
-	takesAll := (isConfirmed && !offer.Confirmation.Inferred && !a.AwaitsRows) || p.EndsPurgeSeen(offer)
+	isChosen := isConfirmed && !offer.Confirmation.Inferred && !a.AwaitsRows
+	takesAll := isChosen || p.EndsPurgeSeen(offer)
 	if takesAll {
 		p.own = p.own.Lose(0, a.AsOf)
 	}
-	p.trustsCursor = !takesAll && !a.AwaitsRows
+	p.trustsCursor, p.heedsDeletes = !takesAll && !a.AwaitsRows, !isChosen
 	// Beside a table that drops, an audit marks no key of another service, although that may be stale too.
 	mayHaveStaleRows := s.Unconfirmed > 0 || s.UnmarkedTo != 0 || (!a.AwaitsRows && f.cfg.Tables.Kind != nil)
-	p.ListsAll = !onlyAdds && (takesAll || mayHaveStaleRows)
+	p.ListsAll = !onlyAdds && (takesAll || mayHaveStaleRows || a.Accepted != 0)
 	f.fill.paging.Add(1)
 	return p, nil
 }
 
 // EndsPurgeSeen reports whether the peer has seen the gap in which a purge may have hidden a delete from the store.
 func (a *Attempt) EndsPurgeSeen(offer *kept.Offer) bool {
+	if a.SawPurge {
+		isNewlyConfirmed := offer.Confirmation.Revision > a.confirmation.Revision && !offer.Confirmation.Inferred
+		return offer.PurgeSeen == 0 && isNewlyConfirmed
+	}
 	return a.PurgeSeen != 0 && offer.PurgeSeen == 0 && offer.Missed.Revisions.Last() < a.PurgeSeen
+}
+
+// errDoubtChanged means that a peer's offer no longer describes its record of deletes.
+var errDoubtChanged = errors.New("the node that has offered its rows has since had another doubt, or none")
+
+// RecordDeletes adds a page of the peer's deletes to the store's. All such pages must precede the rows.
+func (p *Pass) RecordDeletes(ctx context.Context, page *kept.Page) error {
+	if theirs := p.offer.Missed; theirs.Deletes == kept.AllDeletes && page.AllDeletesOf != theirs.AsOf {
+		return errDoubtChanged
+	}
+	if len(page.Deleted) == 0 {
+		return nil
+	}
+	return p.commit(ctx, &pageChanges{deleted: page.Deleted})
 }
 
 // MayContinue reports whether the rest of the pages may come from a peer with another offer, in another attempt.
@@ -119,6 +143,14 @@ func (p *Pass) Settle(ctx context.Context, q *kept.PageQuestion, page *kept.Page
 	if x.passedTo, err = p.passedBeforeLoss(snap); err != nil {
 		return nil, err
 	}
+	record, err := kept.RecordOf(snap)
+	if err != nil {
+		return nil, err
+	}
+	x.hasDeletes = p.heedsDeletes && record.Deletes != kept.NoDeletes && f.deleted.count.Load() > 0
+	hasAllDeletes := !p.onlyAdds && record.Deletes == kept.AllDeletes && p.offer.Missed.HasAllDeletes()
+	x.mayAccount = hasAllDeletes && x.status.lostUpTo <= p.AsOf
+
 	for i := range page.Rows {
 		row := &page.Rows[i]
 		own, found, err := store.RowHeader(snap, row.Key)
@@ -168,7 +200,10 @@ func (p *Pass) Finish(ctx context.Context) error {
 		}
 		if isChecked && p.EndsPurgeSeen(p.offer) {
 			f.log.purgeSeen.clear(p.AsOf)
-			p.PurgeSeen = 0
+			if p.SawPurge {
+				f.log.purgeSeen.clear(layout.AnyRevision)
+			}
+			p.PurgeSeen, p.SawPurge = 0, false
 		}
 		if p.offer.MayKeepDeleted && (isChecked || p.Written > 0) {
 			inherited |= kv.AuditMarkers
@@ -191,6 +226,18 @@ type pageSettler struct {
 	bare    []string
 	// passedTo is the result of passedBeforeLoss.
 	passedTo uint64
+	// hasDeletes is true if the store's record of deletes counts.
+	hasDeletes bool
+	// mayAccount is true if neither node has forgotten a delete, and the store has had no loss during the pass. left
+	// lacks such a loss, which the peer may have had too.
+	mayAccount bool
+}
+
+// isAccounted is kept.Accounted for a row at key.
+func (x *pageSettler) isAccounted(key string, revision uint64) bool {
+	accepted := max(x.own.Accepted, x.offer.Missed.Accepted)
+	return x.mayAccount &&
+		kept.Accounted(revision, x.own.Over(key), x.offer.Missed.Over(key), x.left.Over(key), accepted)
 }
 
 // settleUnlisted settles the store's rows in the page's range that the page lacks.
@@ -224,7 +271,15 @@ func (x *pageSettler) settle(ctx context.Context, key string, own store.Record, 
 		return nil
 	}
 	seen := kept.Seen{Own: protocol.KeyState{Present: found, Revision: own.Version.Seq()}, ListsAll: x.ListsAll}
+	if x.hasDeletes {
+		var err error
+		if seen.DeletedAt, err = kept.DeletedAt(x.snap, kept.HashOf(key)); err != nil {
+			return err
+		}
+	}
+	seen.OwnAccounted = found && x.isAccounted(key, seen.Own.Revision)
 	if row != nil {
+		row.Unconfirmed = row.Unconfirmed && !x.isAccounted(key, row.Revision)
 		seen.Peer, seen.PeerUnconfirmed = protocol.KeyState{Present: true, Revision: row.Revision}, row.Unconfirmed
 	}
 	if !found {
@@ -238,7 +293,7 @@ func (x *pageSettler) settle(ctx context.Context, key string, own store.Record, 
 		seen.PeerMissedOwn = x.theirs.Over(key).Revisions.Has(seen.Own.Revision)
 	}
 
-	expected := repair.Change{Update: kv.Update{Key: key}, Expect: own.Version}
+	expected := repair.Change{Key: key, Expect: own.Version}
 	expected.ExpectUnknown = found && own.Version.IsUnknown()
 	if !found {
 		expected.AbsentSince = max(x.pending.asOf, 1)
@@ -290,8 +345,8 @@ func (x *pageSettler) take(expected repair.Change, row *kept.PageRow) {
 	if namesSession := x.f.cfg.Tables.NamesSession; namesSession != nil && namesSession(new(row.Update())) {
 		return // such a row does not outlive its value
 	}
-	if expected.AbsentSince != 0 && x.hasExpired(&row.Row) { // the peer may have been cut off, and has yet to remove it
-		return
+	if expected.AbsentSince != 0 && (x.hasExpired(&row.Row) || x.endsWithValue(row.Key)) {
+		return // the peer has yet to remove it
 	}
 
 	for _, value := range []*kept.Row{row.LastGood, &row.Row} {
@@ -315,8 +370,14 @@ func (x *pageSettler) hasExpired(row *kept.Row) bool {
 	return row.TTL > 0 && ends != nil && ends(row.Key) && row.Age(x.f.ServerTime()) >= row.TTL
 }
 
+// endsWithValue reports whether the row at key is gone if the log lacks it, since the log has only TTLs. No audit would
+// remove such a row if it is older than the store, because it would look like one that a former limit has evicted.
+func (x *pageSettler) endsWithValue(key string) bool {
+	return x.f.latestExpired() != layout.NotOnlyTTLs && !x.f.outlivesTTL(key)
+}
+
 func (x *pageSettler) confirm(ctx context.Context, expected repair.Change, seen kept.Seen) error {
-	if x.confirming != nil && seen.Own.Revision > seen.Peer.Revision {
+	if x.confirming != nil && seen.Peer.Present && seen.Own.Revision > seen.Peer.Revision {
 		x.confirming.NoteNewer(ctx, seen.Own.Revision)
 	}
 	if x.status.Unconfirmed == 0 {
@@ -357,6 +418,8 @@ type pageChanges struct {
 	// asOf is the revision that the peer had settled. unconfirmed has the keys of the rows that it doubts.
 	asOf        uint64
 	unconfirmed []string
+	// deleted is kept.Page.Deleted.
+	deleted map[string]uint64
 	// shows is true if a row is added to a table that keeps its rows.
 	shows bool
 	// fillsNewStore is set by the loop if the changes are a part of the store's first load.
@@ -424,7 +487,7 @@ func (c *pageChanges) appendMarks(notes []*repair.Change, updates []kv.Update) [
 	for i := range updates {
 		u := &updates[i]
 		if _, isMarked := slices.BinarySearch(c.unconfirmed, u.Key); u.Op == kv.OpPut && (isMarked || c.doubted) {
-			notes = append(notes, &repair.Change{Update: kv.Update{Key: u.Key}, Note: repair.NoteUnconfirmed})
+			notes = append(notes, &repair.Change{Key: u.Key, Note: repair.NoteUnconfirmed})
 		}
 	}
 	return notes

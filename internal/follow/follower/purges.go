@@ -129,20 +129,34 @@ func (d *purgeDetector) sampleRows(info kv.LogInfo) (oldest uint64, keeps bool, 
 		return 0, false, err
 	}
 	keeps = eviction.Of(info.Retention).Remembering(snap.Cursor()).NeverEvicts()
-	unproven := f.Status().Unproven // the sign would only repeat such doubts
+	s := f.Status()
+	unproven := s.Unproven // the sign would only repeat such doubts
+	hasSeenAllTTLs := f.expiredAt(info) == layout.ExpiredGone && s.PendingAudit.Why == 0
 	oldest, err = oldestRow(f.ctx, snap, f.cfg.Scope, func(key string, r store.Record) bool {
+		if hasSeenAllTTLs && !keeps {
+			return f.isPermanent(snap, key, r)
+		}
 		return keeps || !unproven && f.cfg.Tables.KindOf(key) == protocol.RowKept && d.tooYoungToAgeOut(r, info)
 	})
 	return oldest, keeps, errors.Join(err, snap.Close())
 }
 
+// isPermanent reports whether a log that has only TTLs must have a row, unless that was purged.
+func (f *Follower) isPermanent(g store.Getter, key string, r store.Record) bool {
+	if f.cfg.Keeps == nil || !f.cfg.Keeps(key) || r.Version.Seq() <= f.boundedTo.Load().Revision {
+		return false
+	}
+	ttl, err := store.TTLOf(g, key, r.Version.Seq())
+	return err == nil && ttl <= 0
+}
+
 // countSigns returns the log's counts beside the earlier ones, and keeps the key count for the next check. Eviction changes
-// them too, so on a log that evicts they serve only for the routine audit of mirrored rows.
+// them too, so on a log that evicts they serve only for the routine audit of the rows that are not kept.
 func (d *purgeDetector) countSigns(info kv.LogInfo, keeps bool) (s protocol.PurgeSigns) {
 	if keeps {
 		s.KeysBefore, s.Keys = max(d.keys, d.f.log.keysAtOpen.Swap(0)), info.Subjects
 	}
-	if keeps || d.f.mirrors() || d.f.late.on {
+	if keeps || d.f.mirrors() || d.f.late.on || d.f.expiredAt(info) != layout.NotOnlyTTLs {
 		s.RemovedAudited, s.Removed = d.removed, info.Last-info.Messages
 	}
 	d.keys = s.Keys
@@ -196,7 +210,7 @@ func (d *purgeDetector) act(v protocol.PurgeVerdict, removed uint64, info kv.Log
 		d.f.log.purgeSeen.raise(layout.AnyRevision)
 	}
 	in := machine.RetentionRead{AuditReasons: kv.AuditMarkers, Head: info.Last}
-	if routine && !keeps { // for the mirrored and owned rows; it is no reason to doubt the kept ones
+	if routine && !keeps { // it is no reason to doubt the kept rows
 		in = machine.RetentionRead{Audit: true}
 	}
 	d.f.post(input{in})

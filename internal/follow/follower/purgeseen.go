@@ -22,7 +22,7 @@ import (
 // The node finds a nearly empty bucket, just as it would if key b had been written 993 times. If it took that for a
 // loss, one busy key would make it refuse writes after each restart. So it goes on, and reports its pending audit.
 //
-// No listing can clear that audit, since the bucket has evicted values. The artifact of a peer that saw the gap can.
+// No listing can clear that audit, since the bucket has evicted values. The rows of a peer that saw the gap can.
 
 // purgeSeen holds layout.Facts.PurgeSeen. It is safe for concurrent use.
 type purgeSeen struct {
@@ -85,7 +85,7 @@ func (f *Follower) assumeNoPurge(revision uint64, m *misses) {
 	}
 }
 
-// raisePurgeSeen is purgeSeen.raise. The first revision makes the audit urgent, since that looks for an artifact.
+// raisePurgeSeen is purgeSeen.raise. The first revision makes the audit urgent.
 func (f *Follower) raisePurgeSeen(revision uint64, m *misses) (first bool) {
 	first = f.log.purgeSeen.raise(revision)
 	m.urgent = m.urgent || first
@@ -93,14 +93,13 @@ func (f *Follower) raisePurgeSeen(revision uint64, m *misses) (first bool) {
 }
 
 // clearWithoutOldRows ends the report of a gap once the fold has no row from before its end, as in a table whose rows
-// are all rewritten. No delete in the gap can matter then. A row that was created in it may still be missing, so this
-// is only for a fold that may never get an artifact, and may then report the gap for good.
-// For the same reason, such a fold also ends the report when an operator confirms its rows.
+// are all rewritten. No delete in the gap can matter then. A row that was created in it may still be missing, but the
+// fold may have no peer, and would then report the gap for good. It also ends the report when an operator confirms
+// its rows.
 func (d *purgeDetector) clearWithoutOldRows() error {
 	f := d.f
 	upTo := f.log.purgeSeen.get()
-	getsArtifacts := f.cfg.Repair.Source != nil && !f.inMemory()
-	if upTo == 0 || upTo == layout.AnyRevision || getsArtifacts {
+	if upTo == 0 || upTo == layout.AnyRevision {
 		return nil
 	}
 	if f.gapIsConfirmed(upTo) {

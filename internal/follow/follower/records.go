@@ -1,7 +1,9 @@
 package follower
 
 import (
+	"errors"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/typedfold/fold/internal/kv/bucket"
@@ -21,15 +23,14 @@ const (
 	metaLoadDoubt = layout.MetaLoadDoubt
 	// metaLargeKeys holds the record of the bucket's LargeKeys, since a resumed watch does not see those rows again.
 	metaLargeKeys = "large-keys"
-	// metaWasBounded holds "1" if fillState.wasBounded is true.
-	metaWasBounded = "was-bounded"
 )
 
 // recordNames are the store's meta records that follow from the follower's state.
 var recordNames = [...]string{
 	store.MetaMirror, metaMirrored, layout.MetaLoading, store.MetaUnmarked, layout.MetaSettled, metaAging, metaCaughtUp,
 	metaLoadDoubt, metaLargeKeys, layout.MetaFloor, layout.MetaPurgeSeen,
-	layout.MetaEndsWithTTL, layout.MetaBoundedTo, layout.MetaMissed, metaWasBounded,
+	layout.MetaEndsWithTTL, layout.MetaBoundedTo, layout.MetaMissed, layout.MetaWasBounded, layout.MetaExpired,
+	metaSeenTTL, layout.MetaDropped, layout.MetaOutlives,
 }
 
 // records holds their values in that order. "" is none.
@@ -63,8 +64,9 @@ func (f *Follower) load() (err error) {
 	f.log.setIdentity(facts.Log)
 	f.loadTo, f.inherited.UnmarkedTo, f.draft.Settled = facts.LoadTo, facts.UnmarkedTo, facts.Settled
 	f.flush.pendingAudit, f.draft.PendingAudit = facts.Audit, facts.Audit
-	if facts.Mirror && !f.cfg.Tables.Mirror && cursor.SeenEvicting {
-		// As a mirror it dropped or skipped what a table now keeps.
+	f.LearnDropped(facts.Dropped)
+	beginsToKeep := f.cfg.Tables.KeepMoreThan(facts)
+	if beginsToKeep && cursor.SeenEvicting {
 		f.draft.PendingAudit = f.draft.PendingAudit.Add(kv.AuditListing, cursor.Revision())
 	}
 	if at, err := strconv.ParseInt(stored[metaCaughtUp], 10, 64); err == nil && at <= time.Now().UnixNano() {
@@ -74,7 +76,10 @@ func (f *Follower) load() (err error) {
 		f.audits.loadDoubt = to
 	}
 	f.log.purgeSeen.raise(facts.PurgeSeen)
-	f.boundedTo.Store(new(layout.ParseBoundedTo(stored[layout.MetaBoundedTo])))
+	f.boundedTo.Store(new(boundedToAtStart(stored[layout.MetaBoundedTo], facts)))
+	if facts.Expired != layout.NotOnlyTTLs && f.cfg.Tables.OnlyTTLs != nil {
+		f.expired.Store(new(f.expiredByTables()))
+	}
 	f.resumed = !cursor.IsNone()
 	bucket.LargeKeysOf(f.cfg.Watcher).Merge(stored[metaLargeKeys])
 	f.goal = f.loadTo
@@ -84,11 +89,14 @@ func (f *Follower) load() (err error) {
 	f.transience = transientRecord{all: facts.Transient, known: facts.Transient, aging: stored[metaAging]}
 	f.abandoned = layout.LastConsumer(s)
 	f.watermark = layout.LastWatermark(s, facts.Log.CreatedUnixNano)
-	f.fill.wasBounded.Store(stored[metaWasBounded] != "")
-	if err := f.loadFill(facts); err != nil {
+	f.fill.wasBounded.Store(stored[layout.MetaWasBounded] != "")
+	if err := f.loadFill(facts, beginsToKeep); err != nil {
 		return err
 	}
-	if err := f.notes.load(s); err != nil {
+	if err := errors.Join(f.notes.load(s), f.countDeletes()); err != nil {
+		return err
+	}
+	if err := RecallTTLs(s, f.seenTTL); err != nil {
 		return err
 	}
 	return f.loadNextDeadline()
@@ -112,7 +120,7 @@ func (f *Follower) mirroredAt(cursor kv.Cursor) string {
 // recordsAt returns the records to commit with a cursor and a settled revision.
 func (f *Follower) recordsAt(cursor kv.Cursor, settled uint64) records {
 	doubts := f.m.Doubts()
-	var mirror, mirrored, loading, unmarked, belowCursor, loadDoubt, purgeSeen, wasBounded string
+	var mirror, mirrored, loading, unmarked, belowCursor, loadDoubt, purgeSeen, wasBounded, seenTTL string
 	if f.cfg.Tables.Mirror {
 		mirror = "1"
 	}
@@ -137,10 +145,14 @@ func (f *Follower) recordsAt(cursor kv.Cursor, settled uint64) records {
 	if f.fill.wasBounded.Load() {
 		wasBounded = "1"
 	}
+	if f.HasSeenTTL() {
+		seenTTL = "1"
+	}
 	return records{
 		mirror, mirrored, loading, unmarked, belowCursor, f.agingRecord(), f.caughtUpRecord(cursor), loadDoubt,
 		bucket.LargeKeysOf(f.cfg.Watcher).Record(), layout.FloorRecord(f.log.getIdentity().Floor), purgeSeen,
-		f.cfg.EndingTables, f.boundedToRecord(), f.missedRecord(), wasBounded,
+		f.cfg.EndingTables, f.boundedToRecord(), f.missedRecord(cursor), wasBounded, f.expiredRecord(),
+		seenTTL, f.droppedRecord(cursor), strings.Join(f.cfg.Tables.Outliving, " "),
 	}
 }
 

@@ -102,8 +102,8 @@ func (f *Follower) adoptsInMemory() bool {
 	return true
 }
 
-// isRefilled reports whether the log's refill is known to be over. If the fold has no lasting row to lose, any message
-// will do. A mirror must also have caught up, or the fold would take a part of the rows for all of them.
+// isRefilled reports whether the log's refill is known to be over. If the fold has no lasting row to lose, it needs no
+// refill. A mirror must also have caught up, or the fold would take a part of the rows for all of them.
 func (f *Follower) isRefilled(info kv.LogInfo) bool {
 	s, end := &f.refill, logEndOf(info)
 	if isLostAgain := end.created != s.searched.created || end.last < s.searched.last; isLostAgain {
@@ -112,7 +112,9 @@ func (f *Follower) isRefilled(info kv.LogInfo) bool {
 
 	count := s.progress.refillCount
 	switch {
-	case info.Messages <= info.Reserved, info.Mirror && !s.hasCopied(info, end):
+	case info.Messages <= info.Reserved:
+		return !f.MayHaveLastingRows()
+	case info.Mirror && !s.hasCopied(info, end):
 		return false
 	case s.progress.isOver, f.logHas.Reader == nil:
 		return true
@@ -257,6 +259,10 @@ func (f *Follower) holdsLastingRow(key string, r store.Record) (bool, error) {
 // isLastingRow reports whether a put is a row of the fold's tables that neither belongs to a session nor expires.
 func (f *Follower) isLastingRow(u *kv.Update) bool {
 	if f.cfg.InTable != nil && !f.cfg.InTable(u.Key) {
+		return false
+	}
+	// Nobody writes an expiring row again, and only a store on disk can be written back.
+	if f.inMemory() && u.TTL > 0 && !f.outlivesTTL(u.Key) {
 		return false
 	}
 	tables := &f.cfg.Tables

@@ -13,7 +13,7 @@ import (
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/sys/failure"
-	"github.com/typedfold/fold/internal/sys/owner"
+	"github.com/typedfold/fold/internal/sys/fileowner"
 	"github.com/typedfold/fold/internal/sys/pace"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -160,5 +160,5 @@ func (f *Follower) spendEarlierPermits() {
 	used := repair.Permit{ToLog: log.Created.UnixNano(), ServerTime: log.ServerTime.UnixNano()}
 	text, _ := json.Marshal(used) // it can't fail
 	// Without the file, the node judges such a permit by the times of its own messages.
-	_ = owner.WriteFile(store.SidePath(f.storePath, layout.UsedPermitFile), text)
+	_ = fileowner.WriteFile(store.SidePath(f.storePath, layout.UsedPermitFile), text)
 }

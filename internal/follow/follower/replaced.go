@@ -8,7 +8,9 @@ import (
 
 	"github.com/typedfold/fold/internal/follow/badrow"
 	"github.com/typedfold/fold/internal/follow/machine"
+	"github.com/typedfold/fold/internal/kv/bucket"
 	"github.com/typedfold/fold/internal/kv/eviction"
+	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/internal/sys/jitter"
 	"github.com/typedfold/fold/internal/sys/pace"
@@ -96,15 +98,16 @@ func (a Asker) Ask(events []badrow.Event) (replaced, known []bool) {
 	// The rows of a repair may be those of the new log already.
 	logChanged := !injected && (at.logChanged || info.Created.UnixNano() != f.log.getIdentity().CreatedUnixNano)
 	adopts := logChanged && (f.cfg.Repair.AdoptNewLog || f.permit() != repair.Permit{} || f.allTransient())
-	complete := !injected && eviction.Of(info.Retention).Remembering(at.cursor).ListsAllRows()
+	complete := !injected && eviction.HasAllRows(info.Retention, at.cursor, f.expiredAt(info) == layout.ExpiredGone)
 	answers := f.lastMessages(events)
 	for i, e := range events {
 		last, answered := answers[e.Key]
 		drops := f.cfg.Tables.KindOf(e.Key) == protocol.RowMirrored
+		isBuried := bucket.IsPermanentBurial(last.Op, last.TTL) && !f.outlivesTTL(e.Key)
 		seen := badrow.Seen{AbsenceRemoves: drops || complete, Adopts: adopts, Cursor: at.cursor.Revision(), Growing: at.growing}
 		seen.Last = badrow.Message{
 			Revision: last.Version.Seq(), UnixNano: last.UnixNano,
-			Put: last.Op == kv.OpPut, Removes: last.Op.Removes() || last.Op == kv.OpAgedOut && drops,
+			Put: last.Op == kv.OpPut, Removes: last.Op.Removes() || isBuried || (last.Op == kv.OpAgedOut && drops),
 		}
 		switch {
 		case !seen.Last.Precedes(e):

@@ -54,7 +54,6 @@ type sweeper struct {
 	need   func()
 
 	waiters sweepWaiters
-	graves  graves
 	// hasTTLs follows rowNotes.hasTTLs.
 	hasTTLs    atomic.Bool
 	endingRows uint64
@@ -264,7 +263,8 @@ func (f *Follower) removeGone(ow *openWatch, info kv.LogInfo, sure bool) error {
 		var unsure []expiryRow
 		for _, r := range rows {
 			// Until the TTLs are recorded, a row that seems to be past the max age may have the TTL "never".
-			unrecorded := r.Revision >= info.First && !audited
+			// The row of a table that keeps evicted rows is due only by a TTL that is recorded.
+			unrecorded := r.Revision >= info.First && !audited && f.cfg.Tables.KindOf(r.Key) == protocol.RowMirrored
 			if !sure || unrecorded || protocol.OlderValueMayReturn(info.Retention.History, r.Revision, info.First) {
 				unsure = append(unsure, r)
 			} else {

@@ -3,12 +3,12 @@ package follower
 import (
 	"github.com/typedfold/fold/internal/kv/eviction"
 	"github.com/typedfold/fold/internal/store/capability"
-	"github.com/typedfold/fold/internal/store/turns"
+	"github.com/typedfold/fold/internal/store/catchup"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
 // turnsOf returns the queue of the folds that share memory with this one, or nil if it takes no turns.
-func turnsOf(cfg *Config) *turns.Queue {
+func turnsOf(cfg *Config) *catchup.Queue {
 	if queue := capability.Of(cfg.Store).Turns; queue != nil && cfg.Deriver == nil {
 		return queue()
 	}
@@ -18,7 +18,7 @@ func turnsOf(cfg *Config) *turns.Queue {
 // openInTurn opens a watch, and takes a turn from q if the watch is far behind. q may be nil.
 //
 // Only an open watch shows the backlog, and that the server answers. But it receives at once, so it is closed during a wait.
-func (f *Follower) openInTurn(q *turns.Queue, req kv.OpenRequest, adopted bool) (kv.Watch, *turns.Turn, error) {
+func (f *Follower) openInTurn(q *catchup.Queue, req kv.OpenRequest, adopted bool) (kv.Watch, *catchup.Turn, error) {
 	w, err := f.openUnlessPermitted(req, adopted)
 	if err != nil || q == nil {
 		return w, nil, err

@@ -14,7 +14,7 @@ import (
 	"github.com/typedfold/fold/internal/follow/machine"
 	"github.com/typedfold/fold/internal/follow/start"
 	"github.com/typedfold/fold/internal/store/capability"
-	"github.com/typedfold/fold/internal/store/turns"
+	"github.com/typedfold/fold/internal/store/catchup"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/store"
@@ -45,15 +45,15 @@ type queuedStore struct {
 	capability.Holder
 }
 
-func withTurns(s store.Store, q *turns.Queue) store.Store {
+func withTurns(s store.Store, q *catchup.Queue) store.Store {
 	queued := &queuedStore{Store: s}
-	capability.Of(queued).Turns = func() *turns.Queue { return q }
+	capability.Of(queued).Turns = func() *catchup.Queue { return q }
 	return queued
 }
 
 func farAhead() *kvtest.Log {
 	l := kvtest.NewLog(kvtest.Options{})
-	for i := range turns.MinBacklog {
+	for i := range catchup.MinBacklog {
 		l.Set(fmt.Sprint("k.", i), "v")
 	}
 	return l
@@ -66,12 +66,12 @@ func opened() chan struct{} {
 }
 
 // startInTurn starts a follower, and returns when it can do no more.
-func startInTurn(t *testing.T, q *turns.Queue, w kv.Watcher, hooks chan struct{}) *Follower {
+func startInTurn(t *testing.T, q *catchup.Queue, w kv.Watcher, hooks chan struct{}) *Follower {
 	return resumeInTurn(t, q, w, hooks, kv.Cursor{})
 }
 
 // resumeInTurn is startInTurn for a store at a cursor.
-func resumeInTurn(t *testing.T, q *turns.Queue, w kv.Watcher, hooks chan struct{}, at kv.Cursor) *Follower {
+func resumeInTurn(t *testing.T, q *catchup.Queue, w kv.Watcher, hooks chan struct{}, at kv.Cursor) *Follower {
 	s, err := logstore.Open(filepath.Join(t.TempDir(), "fold.log"), logstore.Options{Durability: logstore.None})
 	if err == nil && !at.IsNone() {
 		err = s.Apply(t.Context(), new(store.Batch), at)
@@ -97,7 +97,7 @@ func resumeInTurn(t *testing.T, q *turns.Queue, w kv.Watcher, hooks chan struct{
 
 func TestFoldsCatchUpInTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q, l, hooks := new(turns.Queue), farAhead(), make(chan struct{})
+		q, l, hooks := new(catchup.Queue), farAhead(), make(chan struct{})
 		startInTurn(t, q, l, hooks)
 		if !startInTurn(t, q, l, opened()).Status().Hydrated {
 			t.Fatal("one blocked hook holds up another fold")
@@ -120,7 +120,7 @@ func TestFoldsCatchUpInTurns(t *testing.T) {
 
 func TestBlockedHooksLoseTheirTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q, l, began := new(turns.Queue), farAhead(), time.Now()
+		q, l, began := new(catchup.Queue), farAhead(), time.Now()
 		for range 5 {
 			startInTurn(t, q, l, nil)
 		}
@@ -133,8 +133,8 @@ func TestBlockedHooksLoseTheirTurns(t *testing.T) {
 // Each fold receives 16 MiB, in batches of 1 MiB whose hooks take a quarter of a second.
 func TestReceivingKeepsATurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q, l, hooks := new(turns.Queue), kvtest.NewLog(kvtest.Options{}), make(chan struct{})
-		for i := range turns.MinBacklog {
+		q, l, hooks := new(catchup.Queue), kvtest.NewLog(kvtest.Options{}), make(chan struct{})
+		for i := range catchup.MinBacklog {
 			l.Set(fmt.Sprint("k.", i), strings.Repeat("v", 32<<10))
 		}
 		first := startInTurn(t, q, l, hooks)
@@ -161,7 +161,7 @@ func (silent) Open(ctx context.Context, _ kv.OpenRequest) (kv.Watch, error) {
 
 func TestDeadServerTakesNoTurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q, l := new(turns.Queue), farAhead()
+		q, l := new(catchup.Queue), farAhead()
 		for range 3 {
 			startInTurn(t, q, silent{l}, opened())
 		}
@@ -187,8 +187,8 @@ func (w *failsOnce) Open(ctx context.Context, req kv.OpenRequest) (kv.Watch, err
 
 func TestWaitingFoldReportsNoEarlierOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q := new(turns.Queue)
-		busy := []*turns.Turn{q.Join(turns.MinBacklog), q.Join(turns.MinBacklog)}
+		q := new(catchup.Queue)
+		busy := []*catchup.Turn{q.Join(catchup.MinBacklog), q.Join(catchup.MinBacklog)}
 		f := startInTurn(t, q, &failsOnce{Watcher: farAhead()}, opened())
 		for range 10 {
 			for _, turn := range busy {
@@ -196,7 +196,7 @@ func TestWaitingFoldReportsNoEarlierOutage(t *testing.T) {
 			}
 			time.Sleep(time.Second) // virtual
 		}
-		if s := f.Status(); s.Phase != machine.PhaseOpening || s.WatchErr != nil || s.Head != turns.MinBacklog || s.BehindSince.IsZero() {
+		if s := f.Status(); s.Phase != machine.PhaseOpening || s.WatchErr != nil || s.Head != catchup.MinBacklog || s.BehindSince.IsZero() {
 			t.Errorf("phase %v, error %v, head %d, behind since %v", s.Phase, s.WatchErr, s.Head, s.BehindSince)
 		}
 	})
@@ -204,9 +204,9 @@ func TestWaitingFoldReportsNoEarlierOutage(t *testing.T) {
 
 func TestAFoldThatWaitsForOthersIsStillStarting(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q, l := new(turns.Queue), farAhead()
+		q, l := new(catchup.Queue), farAhead()
 		l.Set("more", "v")
-		busy := []*turns.Turn{q.Join(turns.MinBacklog), q.Join(turns.MinBacklog)}
+		busy := []*catchup.Turn{q.Join(catchup.MinBacklog), q.Join(catchup.MinBacklog)}
 		f := resumeInTurn(t, q, l, opened(), kv.CursorAt(1))
 		for range 2 * start.BusyPatience / time.Second {
 			for _, turn := range busy {
@@ -223,15 +223,15 @@ func TestAFoldThatWaitsForOthersIsStillStarting(t *testing.T) {
 
 func TestRunningFoldsAndExpiringCursorsDoNotWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q, l := new(turns.Queue), kvtest.NewLog(kvtest.Options{})
+		q, l := new(catchup.Queue), kvtest.NewLog(kvtest.Options{})
 		l.Set("first", "v")
 		f := startInTurn(t, q, l, opened())
-		q.Join(turns.MinBacklog)
-		q.Join(turns.MinBacklog)
+		q.Join(catchup.MinBacklog)
+		q.Join(catchup.MinBacklog)
 		began := time.Now()
 		l.LoseWatches()
 		var last uint64
-		for i := range turns.MinBacklog {
+		for i := range catchup.MinBacklog {
 			last = l.Set(fmt.Sprint("k.", i), "v")
 		}
 		if err := f.WaitSettled(t.Context(), last); err != nil || time.Since(began) >= time.Second {

@@ -12,8 +12,8 @@ import (
 	"github.com/typedfold/fold/internal/kv/settle"
 	"github.com/typedfold/fold/internal/kv/trim"
 	"github.com/typedfold/fold/internal/store/capability"
+	"github.com/typedfold/fold/internal/store/catchup"
 	"github.com/typedfold/fold/internal/store/layout"
-	"github.com/typedfold/fold/internal/store/turns"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/repair"
 )
@@ -34,7 +34,7 @@ type openWatch struct {
 	ctx      context.Context      // ends when it is closed
 	cancel   context.CancelFunc
 	skipped  atomic.Uint64 // gaps.skipped, for the sweep
-	turn     *turns.Turn   // held until the fold has caught up; may be nil
+	turn     *catchup.Turn // held until the fold has caught up; may be nil
 	whole    *settle.Watch // nil for a stream, which overwrites nothing
 
 	// Owned by the receiver.
@@ -49,9 +49,10 @@ type openWatch struct {
 	arrivals  arrivals
 	warned    bool      // about updates out of order
 	hurriedAt time.Time // when it last made an audit urgent; see auditsGapSoon
-	sawTTL    bool      // on a log that was stated to have none
 	misses    misses    // of the batch being received
 	behind    bool      // it was interrupted, and has not delivered the backlog yet
+
+	hadSeenTTL bool // before it opened
 
 	baseline *census.Baseline // nil unless the watch is delivering a first load
 }
@@ -69,7 +70,10 @@ func (f *Follower) open(e machine.OpenWatch) {
 	loading := req.After.IsNone() && !f.draft.Hydrated
 	listed, adopted, queue, settled := f.repairs.listed, f.repairs.adopted, f.turns, f.draft.Settled
 	// The store does not record that its pending audit was urgent.
-	inherited := f.draft.PendingAudit.Why&kv.AuditMarkers != 0 && e.After.SeenEvicting && f.audits.ended.IsZero()
+	var inherited kv.AuditReason
+	if e.After.SeenEvicting && f.audits.ended.IsZero() {
+		inherited = f.draft.PendingAudit.Why
+	}
 	// A message is sampled at its commit, but a watch also reopens after those that still wait for one.
 	isCommitted := req.After.Revision() == f.draft.Cursor.Revision()
 	req.Known.SampledLast = false
@@ -77,6 +81,7 @@ func (f *Follower) open(e machine.OpenWatch) {
 		if f.cfg.Store != nil && !req.Scope.IsAll() && isCommitted {
 			req.Known.SampledLast, _ = layout.SampledLast(f.cfg.Store, req.Known) // a commit reports a failing store
 		}
+		hadSeenTTL := f.HasSeenTTL()
 		w, turn, err := f.openInTurn(queue, req, adopted)
 		if err != nil {
 			f.post(openFailed{err})
@@ -87,7 +92,7 @@ func (f *Follower) open(e machine.OpenWatch) {
 		f.Receipts.Resume(info.Created.UnixNano(), req.After.Revision())
 		ow := &openWatch{
 			w: w, reading: &reading{info, time.Now(), req.After.Revision()}, after: e.After, reported: req.After.Revision(),
-			settled: settled, requests: make(chan machine.Receive, 1), turn: turn,
+			settled: settled, requests: make(chan machine.Receive, 1), turn: turn, hadSeenTTL: hadSeenTTL,
 			watermark: kv.Watermark{Revision: req.After.Revision(), UnixNano: eviction.WrittenAt(req)},
 		}
 		if f.cfg.Deriver == nil {
@@ -106,11 +111,12 @@ func (f *Follower) open(e machine.OpenWatch) {
 		}
 		ow.gaps, ow.arrivals = newGapDetector(req, info, f.log.markerRules), newArrivals(req, info)
 		in := OpenedInput(info, req.After, listed)
-		in.Evicted, in.AuditReasons = f.sawEviction(req.Known, info), Doubts(f.cfg.Tables, in.AuditReasons)
-		mirrorsTTLs := f.mirrors() && info.Markers.MessageTTL
-		urgent := inherited && (mirrorsTTLs || f.log.purgeSeen.get() != 0)
+		in.Evicted, in.AuditReasons = f.sawEviction(req.Known, info), Doubts(f.cfg.Tables, info, in.AuditReasons)
+		keepsNothing := f.expiredAt(info) == layout.ExpiredGone
+		mayBeStale := (f.mirrors() && info.Markers.MessageTTL) || f.log.purgeSeen.get() != 0
+		urgent := (inherited&kv.AuditMarkers != 0 && mayBeStale) || (inherited != 0 && keepsNothing)
 		// A re-list takes gaps for normal, so it misses what is evicted between the repair's listing and its delivery.
-		lost := req.OnGap == kv.GapReported && e.Relist && listed != 0 && e.After.SeenEvicting
+		lost := req.OnGap == kv.GapReported && e.Relist && listed != 0 && e.After.SeenEvicting && !keepsNothing
 		ev := watchOpened{in: in, watch: ow, misses: misses{urgent: urgent, lost: lost}}
 		if e.Relist && listed != 0 && info.Last > listed {
 			ev.misses.late = trim.Gap{First: listed + 1, Age: f.late.away()}
@@ -224,6 +230,7 @@ func (ow *openWatch) ended() event {
 func (f *Follower) addDelivery(ow *openWatch, batch *Batch, s *machine.Batch, d *kv.Delivery) {
 	from, bytes := s.Updates, s.Bytes
 	batch.Updates = d.Updates
+	f.endBuriedRows(batch.Updates[from:])
 	s.AuditReasons |= f.dropOld(ow, batch, from)
 	skipped := ow.gaps.skipped
 	s.AuditReasons |= f.observeGaps(ow, batch.Updates[from:], d)
@@ -265,14 +272,14 @@ func (f *Follower) summarize(ow *openWatch, batch *Batch, s *machine.Batch, from
 			continue
 		}
 		s.Bytes += u.Size()
-		s.Evicted = s.Evicted || u.Op == kv.OpAgedOut || u.TTL > 0 && f.unexpectedTTL(ow, u)
+		s.Evicted = s.Evicted || u.Op == kv.OpAgedOut || (u.TTL > 0 && f.noteFirstTTL(ow))
 	}
 }
 
 // observeGaps returns the reasons for an audit that a delivery gives, and notes whether that is urgent.
 func (f *Follower) observeGaps(ow *openWatch, updates []kv.Update, d *kv.Delivery) kv.AuditReason {
 	before := ow.gaps
-	why := Doubts(f.cfg.Tables, ow.gaps.observe(updates, d))
+	why := Doubts(f.cfg.Tables, f.log.latest.Load().info, ow.gaps.observe(updates, d))
 	ow.behind = ow.behind || d.Behind
 	f.observeLateGap(ow, &before, updates)
 	ow.skipped.Store(ow.gaps.skipped)
@@ -293,12 +300,22 @@ func (f *Follower) observeGaps(ow *openWatch, updates []kv.Update, d *kv.Deliver
 		Continues: mayHaveExpired && OnGap(f.cfg.Repair.Mode, f.cfg.Tables) == kv.GapReported,
 		Routine:   f.auditsGapSoon(ow) && time.Since(ow.hurriedAt) >= hurryEvery,
 	}
+	if f.keepsNothing() && (!d.Skipped || f.stillKeepsNothing(ow.ctx)) {
+		// What the watch has skipped was overwritten, or has expired. An audit finds the rows that have ended with it.
+		skip.Mirrors, skip.Continues, skip.Evicted = skip.Mirrors || mayHaveExpired, false, false
+		if d.Skipped {
+			skip.Why |= kv.AuditMarkers
+		}
+	}
 	doubt := skip.Doubt()
+	if skip.ByTTL && !doubt.Lost && doubt.Why&kv.AuditMarkers != 0 {
+		f.noteUncheckedGap(ow, writtenAt, now)
+	}
 	mayBeCompacted := eviction.Gap{WrittenAt: writtenAt}.MayBeCompacted(now)
 	if doubt.Why&kv.AuditMarkers != 0 && mayBeCompacted && f.followsBounded(ow.reading) {
 		f.raisePurgeSeen(ow.gaps.next-1, &ow.misses) // no listing can rule it out
 	}
-	if doubt.Urgent && skip.Routine {
+	if doubt.Urgent && skip.Routine && !skip.MayHideExpiry() {
 		ow.hurriedAt = time.Now()
 		if f.log.latest.Load().info.Reserved == 0 {
 			f.audits.notBefore.Store(ow.hurriedAt.Add(afterAbsence).UnixNano())
@@ -306,6 +323,14 @@ func (f *Follower) observeGaps(ow *openWatch, updates []kv.Update, d *kv.Deliver
 	}
 	ow.misses.urgent, ow.misses.lost = ow.misses.urgent || doubt.Urgent, ow.misses.lost || doubt.Lost
 	return doubt.Why
+}
+
+// stillKeepsNothing is keepsNothing for a new reading. A watch may have met a limit that the latest one does not show.
+func (f *Follower) stillKeepsNothing(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	_, err := f.readLog(ctx)
+	return err == nil && f.keepsNothing()
 }
 
 // afterAbsence delays the audit that an absence calls for, so that a short job does not audit at each run.
@@ -319,20 +344,19 @@ const hurryEvery = time.Minute
 // leave gaps even in a bucket whose rows never change, so a node should not show that doubt for long.
 func (f *Follower) auditsGapSoon(ow *openWatch) bool {
 	wasAway := ow.reported < ow.reading.info.Last
-	return (wasAway || f.log.latest.Load().info.Reserved > 0) && !f.log.risk.Possible()
+	return (wasAway || f.log.latest.Load().info.Reserved > 0) && (!f.log.risk.Possible() || f.keepsNothing())
 }
 
-// unexpectedTTL reports whether u has a TTL although the log was stated to have none.
-func (f *Follower) unexpectedTTL(ow *openWatch, u *kv.Update) bool {
+// noteFirstTTL is called for a message with a TTL. If the log counted as having none when the watch opened, it reports
+// whether that reading may have overlooked an expiry.
+func (f *Follower) noteFirstTTL(ow *openWatch) bool {
 	if ow.reading.policy().ByTTL() {
 		return false
 	}
 	f.log.risk.NoteTTL()
-	if !ow.sawTTL {
-		ow.sawTTL = true
-		f.cfg.Logger.Warn("fold: a message has an unexpected TTL, so the bucket now counts as evicting", "key", u.Key, "revision", u.Version.Seq())
-	}
-	return true
+	opened := ow.reading.info
+	hadEveryMessage := opened.Markers.MessageTTL && opened.Retention.Complete
+	return !hadEveryMessage
 }
 
 func (f *Follower) parse(b *Batch, from int) {

@@ -1,9 +1,3 @@
-// Package kept reads the rows that a bucket has evicted from the store of a node, for that node or for somebody who
-// asks it.
-//
-// A command asks for the keys that it has not found in the bucket, with a [Question]. A node that may have missed
-// evicted updates collects its peers' offers, and asks one of them for its rows, a [Page] at a time. This package has
-// the formats and the decisions, and package heal carries the messages.
 package kept
 
 import (

@@ -55,10 +55,10 @@ func TestSearchFindsOnlyOldRowsThatAreKept(t *testing.T) {
 		search Search
 		want   string
 	}{
-		{Search{Old: Old{UpTo: 4}, Prefixes: []string{""}}, "a.1 ab.1 b.1"},
-		{Search{Old: Old{UpTo: 5}, Prefixes: []string{"a."}}, "a.1 a.2"},
-		{Search{Old: Old{WrittenBefore: 2}, Prefixes: []string{""}}, "b.1"},
-		{Search{Old: Old{UpTo: 4}, Keys: []string{"b.1", "a.2", "absent", "lock.1", "b.1"}}, "b.1"},
+		{Search{UpTo: 4, Prefixes: []string{""}}, "a.1 ab.1 b.1"},
+		{Search{UpTo: 5, Prefixes: []string{"a."}}, "a.1 a.2"},
+		{Search{WrittenBefore: 2, Prefixes: []string{""}}, "b.1"},
+		{Search{UpTo: 4, Keys: []string{"b.1", "a.2", "absent", "lock.1", "b.1"}}, "b.1"},
 		{Search{Prefixes: []string{""}}, ""},
 	} {
 		if keys, _, err := find(t, c.search, from); strings.Join(keys, " ") != c.want || err != nil {
@@ -85,7 +85,7 @@ func TestEachScopeAnswersForItsOwnKeys(t *testing.T) {
 	a, b := supplierOf(t, 1, "a.1", "a.2"), supplierOf(t, 1, "b.1")
 	a.Scope, b.Scope = testkit.Value(kv.Prefixes("a.")), testkit.Value(kv.Prefixes("b."))
 
-	keys, _, err := find(t, Search{Old: Old{UpTo: 9}, Keys: []string{"b.1", "a.2", "a.1"}}, a, b)
+	keys, _, err := find(t, Search{UpTo: 9, Keys: []string{"b.1", "a.2", "a.1"}}, a, b)
 	if want := []string{"a.1", "a.2", "b.1"}; !slices.Equal(keys, want) || err != nil {
 		t.Errorf("got %q and %v, want %q", keys, err, want)
 	}
@@ -113,7 +113,7 @@ func TestSurelyEvicted(t *testing.T) {
 }
 
 func TestFormatOfQuestionsAndAnswers(t *testing.T) {
-	q := Question{Old: Old{UpTo: 1, WrittenBefore: 2}, Keys: []string{"k"}, Prefix: "p", After: "a"}
+	q := Question{UpTo: 1, WrittenBefore: 2, Keys: []string{"k"}, Prefix: "p", After: "a"}
 	testkit.Released(t, "a question for kept rows", testkit.Value(json.Marshal(q)),
 		`{"up_to":"1","written_before":"2","keys":["k"],"prefix":"p","after":"a"}`)
 

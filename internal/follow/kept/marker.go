@@ -2,8 +2,10 @@ package kept
 
 import (
 	"cmp"
-	"regexp"
+	"encoding/json"
+	"math"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/typedfold/fold/internal/kv/eviction"
@@ -15,22 +17,38 @@ import (
 
 // Table is a table that keeps its evicted rows.
 type Table struct {
+	// Name is the name of the table's message.
+	Name string
 	// Pattern is its key pattern, and Prefix what all its keys begin with.
 	Pattern, Prefix string
+	// OutlivesTTLs is true if it also keeps a row after that row's own TTL. IsExpired is set by Expired.
+	OutlivesTTLs, IsExpired bool
 	// Owns reports whether a key is of this table.
 	Owns func(key string) bool
 	// Losses is for a new store.
 	Losses Losses
 }
 
-var variable = regexp.MustCompile(`\{[^}]*\}`)
+// Expired returns the table as it stands for its expired rows. Those have markers of their own, which hold back only
+// the nodes that would keep such rows.
+func (t Table) Expired() Table {
+	t.IsExpired = true
+	return t
+}
 
-// Shape returns a key pattern without the names of its variables, which a release may change.
-func Shape(pattern string) string { return variable.ReplaceAllString(pattern, "*") }
+const expiredSuffix = " (expired)"
+
+// MarkerName returns Marker.Table for the table's markers.
+func (t Table) MarkerName() string {
+	if t.IsExpired {
+		return Shape(t.Pattern) + expiredSuffix
+	}
+	return Shape(t.Pattern)
+}
 
 // Marker says that a node keeps rows of a table which the log has evicted, or is about to evict.
 type Marker struct {
-	// Table is the Shape of its pattern. Prefixes are those of the table's keys in the node's scope.
+	// Table is its MarkerName. Prefixes are those of the table's keys in the node's scope.
 	Table    string   `json:"table"`
 	Prefixes []string `json:"prefixes"`
 	// Oldest is a revision at or below that of each such row. A store has the rows if it followed the log by then, or
@@ -40,7 +58,56 @@ type Marker struct {
 	Before uint64 `json:"before,string,omitempty"`
 	// Despite is Markers.GivenUp if the node has rows that were given up, and can pass them on. Otherwise it is 0.
 	Despite uint64 `json:"despite,string,omitempty"`
+	// IsPending is true if it was read from a Pending.
+	IsPending bool `json:"-"`
 }
+
+// Pending is a marker that a node leaves when it stops before the log evicts any of its rows. It has a form of its own,
+// so that a release which would count it at once ignores it.
+type Pending struct {
+	// Due is the server time, in Unix nanoseconds, at which the first of those rows ends by its age. It is NeverDue
+	// under only a size limit.
+	Due    int64  `json:"due,string"`
+	Marker Marker `json:"marker"`
+}
+
+// NeverDue is a value of Pending.Due.
+const NeverDue = math.MaxInt64
+
+// Bytes returns the marker as it is stored. due is Pending.Due, or 0 if it counts at once.
+func (m Marker) Bytes(due int64) []byte {
+	var record any = m
+	if due != 0 {
+		record = Pending{Due: due, Marker: m}
+	}
+	text, _ := json.Marshal(record) // none of its types can fail
+	return text
+}
+
+// ParseMarker returns a stored marker, and whether it counts by a reading of its log. For any other text it returns the
+// zero value.
+func ParseMarker(text []byte, log kv.LogInfo) (m Marker, counts bool) {
+	var p Pending
+	if json.Unmarshal(text, &m) != nil || json.Unmarshal(text, &p) != nil {
+		return Marker{}, false
+	}
+	if len(p.Marker.Prefixes) == 0 {
+		return m, len(m.Prefixes) > 0
+	}
+	p.Marker.IsPending = true
+	mayBePushedOut := p.Marker.Oldest < log.First && MayFill(log, 0, 0)
+	return p.Marker, mayBePushedOut || cmp.Or(log.ServerTime, time.Now()).UnixNano() >= p.Due
+}
+
+// YieldsTo reports whether a running store with a narrower scope ends the marker of a stopped node. Nodes that share a
+// table by their scopes mark their own rows. None of them could meet the wider marker for a new node of another scope,
+// so one run of a job with the whole table would hold that up for good.
+func (m Marker) YieldsTo(scope []string, missed Missed) bool {
+	return m.IsPending && !m.IsWithin(scope) && len(Overlap(m.Prefixes, scope)) > 0 && m.IsMet(scope, missed)
+}
+
+// IsWithin reports whether a scope has all of the marker's keys.
+func (m Marker) IsWithin(scope []string) bool { return coversAll(scope, m.Prefixes) }
 
 // Markers is what the roster says about one log.
 type Markers struct {
@@ -52,6 +119,13 @@ type Markers struct {
 // Stands reports whether a marker is of rows that were not given up, or have come back since.
 func (s Markers) Stands(m Marker) bool {
 	return m.Oldest > s.GivenUp || (m.Despite != 0 && m.Despite == s.GivenUp)
+}
+
+// StandForEvicted reports whether any marker stands for rows that a limit has evicted.
+func (s Markers) StandForEvicted() bool {
+	return slices.ContainsFunc(s.All, func(m Marker) bool {
+		return s.Stands(m) && !strings.HasSuffix(m.Table, expiredSuffix)
+	})
 }
 
 // NextGivenUp returns the GivenUp that ends all markers, and covers the rows up to a revision.
@@ -68,10 +142,10 @@ type Narrower map[string]uint64
 // Within returns the standing markers that are for only a part of some prefixes. A marker for all of them need not
 // stand for the same rows. It would hold back nodes whose keys have no such row, and that no scoped peer can release.
 func (s Markers) Within(t Table, prefixes []string) Narrower {
-	found, shape := Narrower{}, Shape(t.Pattern)
+	found, name := Narrower{}, t.MarkerName()
 	for _, m := range s.All {
 		isNarrower := coversAll(prefixes, m.Prefixes) && !coversAll(m.Prefixes, prefixes)
-		if isNarrower && m.Table == shape && s.Stands(m) {
+		if isNarrower && m.Table == name && s.Stands(m) {
 			for _, prefix := range m.Prefixes {
 				found[prefix] = min(cmp.Or(found[prefix], m.Oldest), m.Oldest)
 			}
@@ -97,7 +171,7 @@ func coversAll(prefixes, others []string) bool {
 // Standing returns the markers of a table that concern some prefixes.
 func (s Markers) Standing(t Table, prefixes []string) (found []Marker) {
 	for _, m := range s.All {
-		if m.Table == Shape(t.Pattern) && s.Stands(m) && len(Overlap(m.Prefixes, prefixes)) > 0 {
+		if m.Table == t.MarkerName() && s.Stands(m) && len(Overlap(m.Prefixes, prefixes)) > 0 {
 			found = append(found, m)
 		}
 	}
@@ -125,7 +199,7 @@ func (m Marker) IsMet(scope []string, missed Missed) bool {
 
 // MayBeEndedBy reports whether a store would have each row that the marker stands for.
 func (m Marker) MayBeEndedBy(scope []string, missed Missed) bool {
-	return coversAll(scope, m.Prefixes) && missed.UpTo(m.Prefixes) < m.Oldest
+	return m.IsWithin(scope) && missed.UpTo(m.Prefixes) < m.Oldest
 }
 
 // Unmarked returns the prefixes of a table in a store's scope for which no marker says as much as the store could.
@@ -143,7 +217,7 @@ func (s Markers) Unmarked(t Table, scope []string, missed Missed, ignored uint64
 // NewMarker returns the marker of a store whose oldest row under some prefixes has a revision. The store itself meets
 // it, and so does each store that takes its rows.
 func NewMarker(t Table, prefixes []string, oldest uint64, missed Missed) Marker {
-	m := Marker{Table: Shape(t.Pattern), Prefixes: prefixes}
+	m := Marker{Table: t.MarkerName(), Prefixes: prefixes}
 	for _, prefix := range prefixes {
 		m.Before = max(m.Before, missed.Over(prefix).Before)
 	}
@@ -163,6 +237,11 @@ const (
 func RiskBegins(written int64, log kv.LogInfo) (time.Time, bool) {
 	maxAge := log.Retention.MaxAge
 	return time.Unix(0, written).Add(maxAge - min(maxAge/leadShare, longestLead)), maxAge > 0
+}
+
+// ExpiryRiskBegins returns the server time, in Unix nanoseconds, from which a value's own TTL is about to end.
+func ExpiryRiskBegins(written int64, ttl time.Duration) int64 {
+	return written + int64(ttl-min(ttl/leadShare, longestLead))
 }
 
 // AtRisk reports whether the log may have evicted a value at the server time now, or may soon. A marker is written that

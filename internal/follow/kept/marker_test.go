@@ -85,7 +85,7 @@ func TestUnmarked(t *testing.T) {
 		missed  Missed
 		want    []string
 	}{
-		"another table's marker":       {Marker{"order.*", allKeys, 10, 0, 0}, 0, allKeys, Missed{}, allUsers},
+		"another table's marker":       {Marker{"order.*", allKeys, 10, 0, 0, false}, 0, allKeys, Missed{}, allUsers},
 		"a scope without the table":    {Marker{}, 0, []string{"order."}, Missed{}, nil},
 		"marked":                       {userMarker(allUsers, 10, 0), 0, both, Missed{}, nil},
 		"marked in part of the scope":  {userMarker(inEU, 10, 0), 0, both, Missed{}, inUS},

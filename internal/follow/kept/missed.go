@@ -103,11 +103,23 @@ type Missed struct {
 	Parts []Part `json:"parts,omitempty"`
 	// AsOf is the last revision of the latest loss that is accounted for.
 	AsOf uint64 `json:"as_of,string,omitempty"`
+	// Deletes says which deletes the store remembers meanwhile.
+	Deletes Deletes `json:"deletes,omitempty"`
+	// Accepted is the revision up to which an operator has accepted the gaps, or 0. The store no longer reports those,
+	// but still takes their updates from a peer that has them.
+	Accepted uint64 `json:"accepted,string,omitempty"`
+	// Skipped is true if the newest artifact may have updates that the store lacks, until a peer has filled the store.
+	Skipped bool `json:"skipped,omitempty"`
 }
 
 // AtFirstLoad returns what a store may miss that begins to load a log with a last revision.
 func AtFirstLoad(last uint64) Missed {
-	return Missed{Gaps: Gaps{Before: last}}.Lose(0, last)
+	return Missed{Before: last}.Lose(0, last)
+}
+
+// IsAccepted reports whether an operator has accepted all gaps under some prefixes.
+func (m Missed) IsAccepted(prefixes []string) bool {
+	return m.Accepted != 0 && m.UpTo(prefixes) <= m.Accepted
 }
 
 // Over returns the gaps that hold for a key, or for all keys with a prefix.
@@ -156,6 +168,11 @@ func (m Missed) each(change func(Gaps) Gaps) Missed {
 // Filled returns what a store with a scope misses once it has taken a peer's rows under some prefixes. The peer had
 // settled the revision asOf, and had missed theirs.
 func (m Missed) Filled(scope, prefixes []string, theirs Missed, asOf uint64) Missed {
+	if m.Deletes == AllDeletes && !theirs.HasAllDeletes() {
+		m.Deletes = SomeDeletes
+	}
+	m.Skipped = m.Skipped && (theirs.Skipped || !coversAll(prefixes, scope))
+
 	theirs = theirs.EvictedUpTo(asOf).Lose(asOf, m.AsOf)
 	parts := slices.Clone(m.Parts)
 	for _, p := range append([]Part{{Prefixes: prefixes, Gaps: theirs.Gaps}}, theirs.Parts...) {
@@ -255,6 +272,15 @@ type Record struct {
 func (r Record) Bytes() []byte {
 	text, _ := json.Marshal(r) // none of its types can fail
 	return text
+}
+
+// RecordOf is ReadRecord for a snapshot.
+func RecordOf(snap store.Snapshot) (Record, error) {
+	facts, err := layout.ReadFacts(snap, snap.Cursor())
+	if err != nil {
+		return Record{}, err
+	}
+	return ReadRecord(snap, facts)
 }
 
 // ReadRecord returns what a store with these facts may have missed. A store needs no record: an earlier release or an

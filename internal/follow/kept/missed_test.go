@@ -17,7 +17,7 @@ import (
 var allKeys = []string{""}
 
 func missing(ranges ...Range) Missed {
-	return Missed{Gaps: Gaps{Revisions: ranges}, AsOf: Revisions(ranges).Last()}
+	return Missed{Revisions: ranges, AsOf: Revisions(ranges).Last()}
 }
 
 func checkEqual[T any](t *testing.T, what string, got, want T) {

@@ -36,6 +36,8 @@ type PageQuestion struct {
 	AsOf uint64 `json:"as_of,string"`
 	// Bytes is the size at which the page ends.
 	Bytes int `json:"bytes"`
+	// Deletes asks for the recorded deletes after the hash After, instead of rows.
+	Deletes bool `json:"deletes,omitempty"`
 }
 
 // Page is the answer to a PageQuestion.
@@ -46,6 +48,10 @@ type Page struct {
 	// Last and Error are as in Answer.
 	Last  string `json:"last,omitempty"`
 	Error string `json:"error,omitempty"`
+	// Deleted has the revisions of recorded deletes by HashOf their keys. AllDeletesOf is Missed.AsOf if the node has
+	// AllDeletes, and otherwise 0.
+	Deleted      map[string]uint64 `json:"deleted,omitempty"`
+	AllDeletesOf uint64            `json:"all_deletes_of,string,omitempty"`
 	// Rows are in the order of the question.
 	Rows []PageRow `json:"-"`
 }
@@ -136,6 +142,30 @@ func (s Supplier) Page(ctx context.Context, q *PageQuestion, head Page) (_ []byt
 		head.Last, err = w.addPrefix(ctx)
 	}
 	return head.appendTo(w.rows), err
+}
+
+// deletedBytes is about what an entry of Page.Deleted takes.
+const deletedBytes = 40
+
+// PageOfDeletes is Supplier.Page for PageQuestion.Deletes.
+func PageOfDeletes(ctx context.Context, snap store.Snapshot, q *PageQuestion, head Page) ([]byte, error) {
+	record, err := RecordOf(snap)
+	if err != nil || record.Deletes == NoDeletes {
+		return head.Bytes(), err
+	}
+	if record.Deletes == AllDeletes {
+		head.AllDeletesOf = record.AsOf
+	}
+
+	head.Deleted = map[string]uint64{}
+	err = EachDeleted(ctx, snap, q.After, func(hash string, revision uint64) bool {
+		head.Deleted[hash] = revision
+		if len(head.Deleted)*deletedBytes >= min(q.Bytes, LargestPage) {
+			head.Last = hash
+		}
+		return head.Last == ""
+	})
+	return head.Bytes(), err
 }
 
 // pageWriter is a page in the making.
@@ -246,7 +276,7 @@ type Offer struct {
 	// Error says why the node can't send rows now. The other fields are then empty.
 	Error string `json:"error,omitempty"`
 	// Prefixes are those of its scope. Kept and Dropped have the Shape of each of its tables that keeps or drops
-	// evicted rows. It also keeps the rows of the tables that it does not have.
+	// evicted rows. It also keeps the rows of the tables that it does not have, unless Dropped has those too.
 	Prefixes []string `json:"prefixes,omitempty"`
 	Kept     []string `json:"kept,omitempty"`
 	Dropped  []string `json:"dropped,omitempty"`
@@ -255,8 +285,10 @@ type Offer struct {
 	Unconfirmed    bool   `json:"unconfirmed,omitempty"`
 	PurgeSeen      uint64 `json:"purge_seen,string,omitempty"`
 	MayKeepDeleted bool   `json:"may_keep_deleted,omitempty"`
-	// SawEviction is kv.Cursor.SeenEvicting.
+	// SawEviction is false if it takes a log that has no limit now for complete.
 	SawEviction bool `json:"saw_eviction,omitempty"`
+	// SawTTL is true if it knows that a client writes with TTLs.
+	SawTTL bool `json:"saw_ttl,omitempty"`
 	// Confirmation is the latest that its rows come from.
 	Confirmation layout.Confirmation `json:"confirmation,omitzero"`
 }
@@ -277,7 +309,8 @@ func ReadOffer(snap store.Snapshot) (o Offer, err error) {
 
 	o.Missed, o.Unconfirmed = record.Missed, o.Unconfirmed || facts.UnmarkedTo != 0
 	o.PurgeSeen, o.MayKeepDeleted = facts.PurgeSeen, facts.Audit.Why&kv.AuditMarkers != 0
-	o.SawEviction = facts.Cursor.SeenEvicting
+	hasSeenLimit := facts.Cursor.SeenEvicting && facts.Expired == layout.NotOnlyTTLs
+	o.SawEviction = hasSeenLimit || facts.Expired == layout.ExpiredKept
 	o.Confirmation, err = layout.ConfirmationOf(snap)
 	return o, err
 }
@@ -294,11 +327,15 @@ func (o *Offer) Doubt() (doubt int) {
 	return doubt
 }
 
-// Covers returns the prefixes of a scope whose rows the node can supply to one that keeps these tables.
-func (o *Offer) Covers(scope []string, tables []Table) []string {
+// Covers returns the prefixes of a scope whose rows the node can supply to one that keeps these tables. hasTTLs is
+// true if rows may have expired, which the node keeps only for a table that it has itself.
+func (o *Offer) Covers(scope []string, tables []Table, hasTTLs bool) []string {
 	var dropped, others []string
 	for _, t := range tables {
-		if slices.Contains(o.Dropped, Shape(t.Pattern)) {
+		isOfCommand := o.Peer != "" && len(o.Kept) == 0 // fold confirm names no tables
+		lacksTable := !isOfCommand && !slices.Contains(o.Kept, Shape(t.Pattern))
+		lacksExpired := hasTTLs && t.OutlivesTTLs && lacksTable
+		if lacksExpired || slices.Contains(o.Dropped, Shape(t.Pattern)) {
 			dropped = append(dropped, t.Prefix)
 		} else {
 			others = append(others, t.Prefix)

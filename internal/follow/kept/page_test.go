@@ -90,8 +90,8 @@ func TestPageHasWhatItsQuestionSelects(t *testing.T) {
 		want []string
 	}{
 		"all rows":          {question(all), []string{a, b, c, d}},
-		"up to a revision":  {question(Question{Old: Old{UpTo: 3}}), []string{a, b}},
-		"before a time":     {question(Question{Old: Old{WrittenBefore: 3}}), []string{a}},
+		"up to a revision":  {question(Question{UpTo: 3}), []string{a, b}},
+		"before a time":     {question(Question{WrittenBefore: 3}), []string{a}},
 		"a prefix":          {question(Question{Old: everyRow, Prefix: "b"}), []string{b}},
 		"after a key":       {question(Question{Old: everyRow, After: "b"}), []string{c, d}},
 		"before the prefix": {question(Question{Old: everyRow, Prefix: "c", After: "a"}), []string{c}},
@@ -101,7 +101,7 @@ func TestPageHasWhatItsQuestionSelects(t *testing.T) {
 			PageQuestion{Question: all, ValuesAfter: 2, Values: Old{UpTo: 4}}, []string{bareA, b, c, bareD},
 		},
 		"keys get all values": {
-			PageQuestion{Question: Question{Old: everyRow, Keys: keys}, ValuesAfter: 9}, []string{d, b},
+			PageQuestion{Old: everyRow, Keys: keys, ValuesAfter: 9}, []string{d, b},
 		},
 	} {
 		for _, size := range []int{0, 1, LargestPage} {
@@ -115,7 +115,7 @@ func TestPageHasWhatItsQuestionSelects(t *testing.T) {
 func TestRowsThatAwaitTheirMarksAreUnconfirmed(t *testing.T) {
 	from := supplierOf(t, 0, "a", "b", "c")
 	from.UnmarkedTo = 2
-	rows, _ := readPages(t, from, PageQuestion{Question: Question{Old: everyRow}, Values: everyRow})
+	rows, _ := readPages(t, from, PageQuestion{Old: everyRow, Values: everyRow})
 	checkEqual(t, "rows", describe(rows), "a@1= unconfirmed, b@2= unconfirmed, c@3=")
 }
 
@@ -141,7 +141,7 @@ func TestPagingReturnsEachRowOnce(t *testing.T) {
 
 func TestAskerCannotRaiseTheLargestPage(t *testing.T) {
 	from := supplierOf(t, LargestPage/2, "a", "b", "c")
-	q := PageQuestion{Question: Question{Old: everyRow}, Values: everyRow, Bytes: math.MaxInt}
+	q := PageQuestion{Old: everyRow, Values: everyRow, Bytes: math.MaxInt}
 	page := testkit.Value(ParsePage(testkit.Value(from.Page(t.Context(), &q, Page{}))))
 	if len(page.Rows) != 2 || page.Last != "b" {
 		t.Errorf("got %d rows up to %q, want 2 up to \"b\"", len(page.Rows), page.Last)
@@ -159,7 +159,7 @@ func TestPageEndsWhenItsTimeIsUp(t *testing.T) {
 }
 
 func variedPage(t *testing.T) []byte {
-	q := PageQuestion{Question: Question{Old: everyRow}, Values: everyRow, Bytes: LargestPage}
+	q := PageQuestion{Old: everyRow, Values: everyRow, Bytes: LargestPage}
 	return testkit.Value(variedSupplier(t).Page(t.Context(), &q, Page{Settled: 6, Cursor: 6}))
 }
 
@@ -264,6 +264,6 @@ func TestOfferCovers(t *testing.T) {
 		"drops an unrelated table":  {dropsUsers, allKeys, both[1:], allKeys},
 		"drops one of a prefix":     {dropsUsers, allKeys, []Table{users, profiles}, nil},
 	} {
-		checkEqual(t, name, append([]string(nil), c.offer.Covers(c.scope, c.tables)...), c.want)
+		checkEqual(t, name, append([]string(nil), c.offer.Covers(c.scope, c.tables, false)...), c.want)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/runtime/kv"
+	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -20,6 +21,8 @@ type Old struct {
 	// A row is old if its revision is at most UpTo, or if it was written before WrittenBefore, in Unix nanoseconds.
 	UpTo          uint64 `json:"up_to,string"`
 	WrittenBefore int64  `json:"written_before,omitempty,string"`
+	// First is the log's first revision as the asker has read it, or 0. It selects nothing.
+	First uint64 `json:"first,omitempty,string"`
 }
 
 func (o Old) selects(revision uint64, unixNano int64) bool {
@@ -34,6 +37,15 @@ func SurelyEvicted(log kv.LogInfo) Old {
 		old.WrittenBefore = log.ServerTime.Add(-maxAge - expiryLag).UnixNano()
 	}
 	return old
+}
+
+// HasLeft reports whether the log no longer has a value with a revision, a time and a TTL. Otherwise it returns the
+// server time at which the value ends by its age, or zero.
+func HasLeft(revision uint64, written int64, ttl time.Duration, log kv.LogInfo) (hasLeft bool, ends time.Time) {
+	if deadline := protocol.RowDeadline(written, int64(ttl), int64(log.Retention.MaxAge)); deadline != 0 {
+		ends = time.Unix(0, deadline)
+	}
+	return revision < log.First || (!ends.IsZero() && log.ServerTime.After(ends)), ends
 }
 
 // expiryLag is how long a server may keep a value beyond the max age.
@@ -58,7 +70,7 @@ type Answer struct {
 	Incomplete bool `json:"incomplete,omitempty"`
 	// Error says why the node could not answer, or is empty.
 	Error string `json:"error,omitempty"`
-	// Offers is true if the node also makes an Offer, which says more.
+	// Offers is always true. Without it, a node of 8a9e48cf would take the answer in place of an Offer.
 	Offers bool `json:"offers,omitempty"`
 }
 

@@ -28,12 +28,19 @@ type Seen struct {
 	PassedPeers bool
 	// ListsAll is true if the page would have any row of the peer.
 	ListsAll bool
+	// DeletedAt is the revision of the key's last delete that the store or the peer has recorded, or 0.
+	DeletedAt uint64
+	// OwnAccounted is the result of Accounted for the store's row.
+	OwnAccounted bool
 }
+
+func (s Seen) isDeleted(row protocol.KeyState) bool { return row.Present && row.Revision < s.DeletedAt }
 
 // Declines reports whether the store goes without a row that it may have missed, since the row is outdated. Its
 // revision must still count as missed. Otherwise the peer would take the row for deleted, which it may not be.
 func (s Seen) Declines() bool {
-	return !s.Own.Present && s.Peer.Present && s.MissedPeers && s.PassedPeers && s.PeerUnconfirmed
+	isWanted := !s.Own.Present && s.Peer.Present && s.MissedPeers && !s.isDeleted(s.Peer)
+	return isWanted && s.PassedPeers && s.PeerUnconfirmed
 }
 
 // Verdict is what a page does to a key.
@@ -52,18 +59,19 @@ const (
 
 // Settle returns the verdict on a key.
 func Settle(s Seen) Verdict {
+	peerHasRow := s.Peer.Present && !s.isDeleted(s.Peer)
 	switch {
-	case !s.Own.Present && s.Peer.Present && s.MissedPeers && !s.Declines():
+	case !s.Own.Present && peerHasRow && s.MissedPeers && !s.Declines():
 		return Take
 	case !s.Own.Present:
 		return Leave
-	case !s.Peer.Present && s.ListsAll && !s.PeerMissedOwn:
+	case !peerHasRow && s.isDeleted(s.Own), !s.Peer.Present && s.ListsAll && !s.PeerMissedOwn:
 		return Remove
-	case !s.Peer.Present:
-		return Leave
 	case s.Peer.Revision > s.Own.Revision:
 		return Take
-	case s.PeerUnconfirmed, s.Peer.Revision < s.Own.Revision && s.PeerMissedOwn:
+	case s.OwnAccounted && s.ListsAll:
+		return Confirm
+	case !s.Peer.Present, s.PeerUnconfirmed, s.Peer.Revision < s.Own.Revision && s.PeerMissedOwn:
 		return Leave
 	}
 	return Confirm

@@ -89,3 +89,54 @@ func TestMayTake(t *testing.T) {
 		}
 	}
 }
+
+func TestSettleWithDeletes(t *testing.T) {
+	var none protocol.KeyState
+	at := func(revision uint64) protocol.KeyState { return protocol.KeyState{Present: true, Revision: revision} }
+
+	for name, c := range map[string]struct {
+		own, peer   protocol.KeyState
+		deletedAt   uint64
+		isAccounted bool
+		want        Verdict
+	}{
+		"the peer has a deleted row":                  {none, at(5), 6, false, Leave},
+		"the peer's row is later":                     {none, at(7), 6, false, Take},
+		"the peer's row has a TTL":                    {none, at(6), 6, false, Take},
+		"the store has a deleted row":                 {at(5), none, 6, false, Remove},
+		"both have deleted rows":                      {at(4), at(5), 6, true, Remove},
+		"the row was deleted and written again":       {at(5), at(7), 6, false, Take},
+		"only the store has the later row":            {at(7), at(5), 6, false, Leave},
+		"the peer has missed the put, and no more":    {at(5), none, 0, true, Confirm},
+		"each has received what the other has missed": {at(5), at(5), 0, true, Confirm},
+	} {
+		seen := Seen{
+			Own: c.own, Peer: c.peer, DeletedAt: c.deletedAt, OwnAccounted: c.isAccounted,
+			PeerUnconfirmed: true, MissedPeers: true, PeerMissedOwn: true, ListsAll: true,
+		}
+		if got := Settle(seen); got != c.want {
+			t.Errorf("%s: got the verdict %d, want %d", name, got, c.want)
+		}
+	}
+}
+
+func TestAccounted(t *testing.T) {
+	gaps := func(before uint64, ranges ...Range) Gaps { return Gaps{Before: before, Revisions: ranges} }
+	for name, c := range map[string]struct {
+		own, theirs        Gaps
+		revision, accepted uint64
+		want               bool
+	}{
+		"away in turn":                    {gaps(0, Range{10, 20}), gaps(0, Range{20, 30}), 5, 0, true},
+		"away together":                   {gaps(0, Range{10, 20}), gaps(0, Range{15, 30}), 5, 0, false},
+		"away together, before the row":   {gaps(0, Range{10, 20}), gaps(0, Range{15, 30}), 20, 0, true},
+		"away together, and accepted":     {gaps(0, Range{10, 20}), gaps(0, Range{15, 30}), 5, 20, true},
+		"only the first load is left":     {gaps(8, Range{0, 8}, Range{10, 20}), gaps(9, Range{0, 9}), 5, 0, true},
+		"the peer began within the gap":   {gaps(8, Range{0, 8}, Range{10, 20}), gaps(12, Range{0, 12}), 5, 0, false},
+		"no gap explains the row's doubt": {gaps(0, Range{10, 20}), gaps(0, Range{20, 30}), 31, 0, false},
+	} {
+		if got := Accounted(c.revision, c.own, c.theirs, c.own.within(c.theirs), c.accepted); got != c.want {
+			t.Errorf("%s: got %t, want %t", name, got, c.want)
+		}
+	}
+}

@@ -11,9 +11,17 @@ import (
 // SampleKeys limits the sample of one table.
 const SampleKeys = 1000
 
-// Losses is told how many of a table's rows the node rejects although its peers accept them.
+// Losses judges which of a table's rows the node would lose although its peers serve them.
 type Losses interface {
-	// WouldBar reports whether that many would keep the node from being ready.
+	// Schema returns the table's full name, and its schema as a store records it.
+	Schema() (name, record string)
+	// Conflict describes a breaking change from a peer's schema that must keep the node from being ready, or returns
+	// "". The peer's is "" if it is the same, or if the peer lacks the table.
+	Conflict(ctx context.Context, peer string) string
+	// Counts reports whether the schema has rejected a key's value. A hook's rejection does not count, since a peer
+	// that accepts the value may be another service.
+	Counts(key string) bool
+	// WouldBar reports whether that many lost rows would keep the node from being ready.
 	WouldBar(ctx context.Context, lost uint64) bool
 	// Note records that many, before the node's first load ends.
 	Note(ctx context.Context, lost uint64)

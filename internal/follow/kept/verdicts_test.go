@@ -4,7 +4,7 @@ import "testing"
 
 func TestOnlyWhatNoPeerRejectsIsLost(t *testing.T) {
 	row := func(key string, revision uint64, rejected bool) PageRow {
-		return PageRow{Row: Row{Key: key, Revision: revision}, Rejected: rejected}
+		return PageRow{Key: key, Revision: revision, Rejected: rejected}
 	}
 	acceptsBoth := []PageRow{row("a", 1, false), row("b", 2, false)}
 	for name, c := range map[string]struct {

@@ -82,7 +82,6 @@ func (w *walker) answers() (all []answer) {
 	add(outRepair, machine.Injected{Batch: batch(3, 1)}, machine.RepairFailed{Err: errBoom}, machine.Repaired{Err: errBoom})
 	add(outRepair, machine.Repaired{NewLog: true, Relist: true}, machine.Repaired{Cursor: kv.CursorAt(3), PendingAudit: kv.PendingAudit{Why: kv.AuditMarkers, At: 1}})
 	add(outAudit, machine.Audited{Before: 2}, machine.Audited{Unproven: true}, machine.Audited{Contradiction: errBoom}, machine.Audited{Err: errBoom})
-	add(outAudit, machine.Audited{Unproven: true, Settled: 3})
 	for t := machine.TimerOpen; t <= machine.TimerAudit; t++ {
 		add(outTimers+int(t), machine.TimerFired{Timer: t})
 	}

@@ -66,7 +66,7 @@ type RetentionRead struct {
 	Head         uint64
 	// Whole is true if the log has never evicted anything, so that every re-list was complete.
 	Whole bool
-	// Young is true if the fold is the log's first, and the log was too young to have evicted when the re-list ended.
+	// Young is true if all rows were just written back, and were too young to have been evicted when the re-list ended.
 	Young bool
 	// Audit asks for an audit although none is pending, or none could clear it.
 	Audit bool
@@ -159,10 +159,6 @@ type Audited struct {
 	Before uint64
 	// Unproven is true if no listing can clear the pending audit.
 	Unproven bool
-	// Settled, with Unproven, is the cursor of an artifact that has supplied what the fold missed, or 0. Inherited are its
-	// exporter's reasons for an audit.
-	Settled   uint64
-	Inherited kv.AuditReason
 	// Contradiction is set if the log and the store have different histories.
 	Contradiction error
 	// Err is set if the audit did not finish. It is retried.

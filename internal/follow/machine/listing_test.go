@@ -45,12 +45,12 @@ func TestYoungLogClearsOnlyTheListing(t *testing.T) {
 	does(t, m, young, machine.ApplyStore{Flush: alone(at5memo, marked)})
 }
 
-// While rows may be missing, an ordinary gap does not advance the pending audit. An artifact from before that gap
+// While rows may be missing, an ordinary gap does not advance the pending audit. A peer from before that gap
 // supplies the rows, but says nothing about the gap.
-func TestArtifactSettlesOnlyTheGapsBeforeIt(t *testing.T) {
+func TestAPeerSettlesOnlyTheGapsBeforeIt(t *testing.T) {
 	for _, c := range []struct {
-		artifact uint64
-		want     kv.PendingAudit
+		asOf uint64
+		want kv.PendingAudit
 	}{{4, marked}, {5, kv.PendingAudit{}}} {
 		missing := kv.PendingAudit{Why: kv.AuditListing, At: 3}
 		both := kv.PendingAudit{Why: kv.AuditListing | kv.AuditMarkers, At: 3}
@@ -61,7 +61,7 @@ func TestArtifactSettlesOnlyTheGapsBeforeIt(t *testing.T) {
 		does(t, m, storeOK, machine.Committed{Flush: alone(at5memo, both)})
 		does(t, m, auditDue, machine.Audit{Committed: at5memo, PendingAudit: both})
 
-		settled := machine.Audited{Unproven: true, Settled: c.artifact}
+		settled := machine.Filled{AsOf: c.asOf, Whole: true}
 		does(t, m, settled, machine.ApplyStore{Flush: alone(at5memo, c.want)})
 	}
 }

@@ -201,18 +201,16 @@ func (m *M) audited(in Audited, out []Effect) []Effect {
 		}
 	case in.Unproven:
 		m.audit.unproven = true
-		if in.Settled != 0 && protocol.AuditSettles(in.Settled, m.pendingAudit.At) {
-			m.settled(in.Settled, in.Inherited)
-		}
 	case in.Err == nil && protocol.AuditSettles(in.Before, m.pendingAudit.At):
 		m.pendingAudit = kv.PendingAudit{}
 	}
 	return out
 }
 
-// settled removes the doubts that an artifact at or after PendingAudit.At covers. Beside AuditListing, the others may be later.
-func (m *M) settled(artifact uint64, inherited kv.AuditReason) {
-	if m.pendingAudit.Why&kv.AuditListing != 0 && artifact < m.audit.laterGap {
+// settled removes the doubts that a peer's rows as of PendingAudit.At or later cover. Beside AuditListing, the others
+// may be later.
+func (m *M) settled(asOf uint64, inherited kv.AuditReason) {
+	if m.pendingAudit.Why&kv.AuditListing != 0 && asOf < m.audit.laterGap {
 		inherited |= m.pendingAudit.Why &^ kv.AuditListing
 	}
 	m.audit.laterGap = 0

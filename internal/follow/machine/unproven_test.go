@@ -11,8 +11,8 @@ var (
 	askAudit = machine.RetentionRead{Audit: true}
 	newGap   = machine.RetentionRead{AuditReasons: kv.AuditMarkers, Head: 5}
 	auditOf5 = machine.Audit{Committed: at5, PendingAudit: marked}
-	// An artifact has all that the fold missed, but its exporter may lack evicted values.
-	inherits   = machine.Audited{Unproven: true, Settled: 5, Inherited: kv.AuditListing}
+	// A peer has all that the fold missed, but may lack evicted values.
+	inherits   = machine.Filled{AsOf: 5, Whole: true, Inherited: kv.AuditListing}
 	incomplete = kv.PendingAudit{Why: kv.AuditListing, At: marked.At}
 )
 
@@ -78,17 +78,12 @@ func TestUnprovenAuditIsRepeatedUntilItSucceeds(t *testing.T) {
 	does(t, m, lost, closed, machine.Arm{Timer: machine.TimerOpen})
 	does(t, m, openDue, machine.OpenWatch{After: at5})
 	does(t, m, opened5, machine.CaughtUp{Cursor: at5}, room)
-	does(t, m, inherits, hold) // it began beside the lost watch
+	does(t, m, machine.Audited{Unproven: true}, hold) // it began beside the lost watch
 	does(t, m, auditDue, auditOf5)
 	does(t, m, machine.Audited{Unproven: true})
 }
 
-func TestArtifactSettlesWhatItCovers(t *testing.T) {
-	does(t, continuing(t), machine.Audited{Unproven: true, Settled: marked.At - 1})
-	stores(t, continuing(t), machine.Audited{Unproven: true, Settled: 5}, kv.PendingAudit{})
-}
-
-// On a log that has evicted values, a gap after the last loss neither holds up an artifact nor is settled by it.
+// On a log that has evicted values, a gap after the last loss neither holds up a peer's rows nor is settled by them.
 func TestOrdinaryGapLeavesTheAuditAtTheLastLoss(t *testing.T) {
 	cfg, at := mending(), at5
 	cfg.AuditsUnproven, at.SeenEvicting = true, true
@@ -99,12 +94,13 @@ func TestOrdinaryGapLeavesTheAuditAtTheLastLoss(t *testing.T) {
 	does(t, m, newGap, machine.ApplyStore{Flush: alone(at, both)})
 	does(t, m, storeOK, machine.Committed{Flush: alone(at, both)})
 	does(t, m, auditDue, machine.Audit{Committed: at, PendingAudit: both})
-	does(t, m, machine.Audited{Unproven: true, Settled: 3}, machine.ApplyStore{Flush: alone(at, rest)})
+	does(t, m, machine.Filled{AsOf: 3, Whole: true}, machine.ApplyStore{Flush: alone(at, rest)})
 }
 
 // The audit gets the committed reasons, so one that starts before a new reason is committed does not cover it.
 func TestReasonThatIsNotCommittedGetsItsOwnAudit(t *testing.T) {
 	m := continuing(t)
+	does(t, m, machine.Audited{Unproven: true})
 	stores(t, m, inherits, incomplete)
 	both := alone(at5, incomplete.Add(kv.AuditMarkers, 5))
 	does(t, m, newGap, machine.ApplyStore{Flush: both}, hold)
@@ -112,20 +108,4 @@ func TestReasonThatIsNotCommittedGetsItsOwnAudit(t *testing.T) {
 	does(t, m, storeOK, machine.Committed{Flush: both})
 	does(t, m, machine.Audited{Unproven: true}, hold)
 	does(t, m, auditDue, machine.Audit{Committed: at5, PendingAudit: both.PendingAudit})
-}
-
-// An artifact that is past the ordinary gaps settles them together with the loss. A later artifact would not do:
-// its exporter has the same gaps, and passes them on.
-func TestArtifactSettlesTheGapsThatItCovers(t *testing.T) {
-	cfg, at := mending(), at5
-	cfg.AuditsUnproven = true
-	at.SeenEvicting = true
-	stored := kv.PendingAudit{Why: kv.AuditListing | kv.AuditMarkers, At: 3}
-
-	for artifact, rest := range map[uint64]kv.PendingAudit{4: {Why: kv.AuditMarkers, At: 5}, 5: {}} {
-		m := begin(t, cfg, at, stored, machine.OpenWatch{After: at})
-		does(t, m, opened5, machine.CaughtUp{Cursor: at, First: true, Relisted: true}, hold, room)
-		does(t, m, auditDue, machine.Audit{Committed: at, PendingAudit: stored})
-		does(t, m, machine.Audited{Unproven: true, Settled: artifact}, machine.ApplyStore{Flush: alone(at, rest)})
-	}
 }

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold/internal/follow/condition"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 )
 
 var duties = map[string]condition.Duty{
@@ -58,6 +58,7 @@ func examples(now time.Time) map[string]example {
 		"uncounted":            {"strict", func(s *status) { s.Uncounted = true }},
 		"work_hangs":           {"live", func(s *status) { s.Elections = []runtime.ElectionStatus{{HasLeader: true, WorkOverdueSince: earlier}} }},
 		"no_batches":           {"", func(s *status) { s.FenceLacksBatches = true }},
+		"no_choice":            {"", func(s *status) { s.NoChoice = "a limit" }},
 		"behind":               {"", func(s *status) { s.BehindSince, s.LastApply = earlier, now.Add(time.Hour) }},
 		"stalled":              {"term", func(s *status) { s.BehindSince = now.Add(-10 * time.Second) }},
 		"mass_delete":          {"", func(s *status) { s.Tables[0].MassDelete = &runtime.MassDelete{Last: now} }},

@@ -107,7 +107,9 @@ type Link struct {
 type ClaimLog interface {
 	// ClaimTerms sends no request.
 	ClaimTerms() ClaimTerms
-	// RenewTerms reads the settings again, unless that was done in the last few seconds.
+	// Leader identifies the stream leader and its term, as of the cached settings. It is "" outside a cluster.
+	Leader() string
+	// RenewTerms reads the settings again.
 	RenewTerms(ctx context.Context) error
 	// ConfirmedHead returns a state of the log that was current at some moment during the call. If match is not nil,
 	// any state that has that revision will do.
@@ -119,7 +121,7 @@ type ClaimLog interface {
 	// Link describes the message at a revision, which is a row or a marker of the stripe.
 	Link(ctx context.Context, revision uint64, stripe int) (Link, error)
 	// Since visits at least the last message of each key under a prefix that was written after a revision and up to
-	// head. Its error may match ErrNoListing.
+	// head, in the order of their revisions. It may begin again. Its error may match ErrNoListing.
 	Since(ctx context.Context, prefix string, after uint64, head kv.LogInfo, visit func(*kv.Update)) error
 	// AskNode sends a question to one of the running nodes in a group. If none answers, it returns how long to wait
 	// before the next question.

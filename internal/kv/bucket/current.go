@@ -30,6 +30,15 @@ func ConfirmEntry(ctx context.Context, b EntryReader, key string, read kv.Entry,
 	return read, nil
 }
 
+// LastMessage returns a key's last message, which is zero if it has none. It may be stale.
+func LastMessage(ctx context.Context, b EntryReader, key string) (kv.Entry, error) {
+	last, err := b.Entry(ctx, key)
+	if errors.Is(err, kv.ErrKeyNotFound) {
+		return kv.Entry{}, nil
+	}
+	return last, err
+}
+
 // CurrentEntry is b.Entry and then ConfirmEntry. Its result is zero if the key has no message.
 func CurrentEntry(ctx context.Context, b EntryReader, key string) (kv.Entry, error) {
 	began := time.Now()

@@ -154,7 +154,7 @@ func readFence(ctx context.Context, f kv.Fencer, token string) (fenceRead, error
 	case errors.Is(err, kv.ErrKeyNotFound):
 		return fenceRead{during: Since(began)}, nil
 	case errors.Is(err, kv.ErrFenceRecord):
-		return fenceRead{FenceSeen: protocol.FenceSeen{Present: true}, bad: err}, nil
+		return fenceRead{Present: true, bad: err}, nil
 	case err != nil:
 		return fenceRead{}, err
 	}

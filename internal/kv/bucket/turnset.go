@@ -60,6 +60,9 @@ func (s *TurnSet) Take(ctx context.Context, keys []string) (used []string, _ err
 	return used, nil
 }
 
+// Lost is [Caller.Lost] for a key that the set has joined.
+func (s *TurnSet) Lost(key string) { s.callers[key].Lost() }
+
 // Leave gives up all turns, and hands nothing on. It may be called more than once.
 func (s *TurnSet) Leave() {
 	for _, c := range s.callers {

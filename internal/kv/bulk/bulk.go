@@ -35,6 +35,9 @@ type Log interface {
 	// TTLSettings reports whether a value may have a TTL, and whether a key may have earlier values. It sends no
 	// request once the bucket is open.
 	TTLSettings(ctx context.Context) (hasTTLs, hasHistory bool, err error)
+	// AwaitConnection waits while the client reconnects, for as long as a write does. A request would outlast its
+	// context then, since nats.go holds a mutex while it dials.
+	AwaitConnection(ctx context.Context) error
 	// IsDisconnect reports whether a request failed because the connection broke.
 	IsDisconnect(err error) bool
 	// IsDenied reports whether the user lacks the permission for a request.

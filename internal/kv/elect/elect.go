@@ -40,8 +40,9 @@ type Target interface {
 
 // These divide the TTL.
 const (
-	beatsPerTTL = 4
-	readsPerTTL = 8
+	suspectsPerTTL = 3
+	beatsPerTTL    = 4
+	readsPerTTL    = 8
 )
 
 // claimTTLs is for how many TTLs a candidate remembers a claim.
@@ -174,7 +175,23 @@ func (c *candidate) step(ctx context.Context) (protocol.TermStep, error) {
 	maps.DeleteFunc(c.sent, func(_ string, at time.Time) bool { return time.Since(at) > claimTTLs*c.ttl })
 	token := Tokens.New(c.ttl)
 	c.sent[token], c.claimed, c.repeated = time.Now(), true, c.claimed
-	return step, c.target.Claim(ctx, token, seen.Fence)
+	return step, c.claim(ctx, token, seen.Fence)
+}
+
+// claim awaits the reply for a while after ctx has ended. Otherwise withdraw could read before the claim is stored, and
+// leave a leader that nobody is.
+func (c *candidate) claim(ctx context.Context, token string, after uint64) error {
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	sending, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.ttl)
+	defer cancel()
+	stop := context.AfterFunc(ctx, func() {
+		Sleep(sending, resignTimeout)
+		cancel()
+	})
+	defer stop()
+	return c.target.Claim(sending, token, after)
 }
 
 // plan records a read, and returns the next step.
@@ -217,8 +234,14 @@ func (c *candidate) withdraw(ctx context.Context) {
 // TTL from a later moment. The difference allows for a timer that fires late.
 func LeaseLasts(ttl time.Duration) time.Duration { return ttl - ttl/16 }
 
-// LeaseExpired reports whether the leader with the token has been silent for its TTL, going by the server's clock at
-// the last write and now. It is for a candidate that can't wait to count the silence. A zero time proves nothing.
+// LeaseSuspect reports whether a live leader with the token would have sent a heartbeat within a silence.
+func LeaseSuspect(token string, silence time.Duration) bool {
+	ttl, ok := Tokens.TTL(token)
+	return ok && silence >= ttl/suspectsPerTTL
+}
+
+// LeaseExpired reports whether the leader with the token has been silent for its TTL. Both times are of one clock: the
+// server's, or that of a candidate which has read the same revision at both. A zero time proves nothing.
 func LeaseExpired(token string, written, now time.Time) bool {
 	ttl, ok := Tokens.TTL(token)
 	return ok && !written.IsZero() && !now.IsZero() && now.Sub(written) >= ttl

@@ -3,6 +3,7 @@ package elect
 import (
 	"context"
 	"errors"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -104,5 +105,54 @@ func TestLeaseExpiresByTheHoldersTTL(t *testing.T) {
 		if got := LeaseExpired(c.token, c.written, c.now); got != c.want {
 			t.Errorf("%s: LeaseExpired = %v, want %v", c.when, got, c.want)
 		}
+	}
+}
+
+// slowClaims stores a claim after a delay, whether or not its caller still waits.
+type slowClaims struct {
+	fakeTarget
+	mu sync.Mutex
+}
+
+func (s *slowClaims) Read(ctx context.Context) (Seen, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.seen, nil
+}
+
+func (s *slowClaims) Claim(ctx context.Context, token string, after uint64) error {
+	stored := make(chan error, 1)
+	time.AfterFunc(100*time.Millisecond, func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		stored <- s.fakeTarget.Claim(ctx, token, after)
+	})
+	select {
+	case err := <-stored:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (s *slowClaims) Beat(_ context.Context, _ string, resign bool) error {
+	s.seen.Resigned = resign
+	return nil
+}
+
+func TestCampaignThatEndsDuringItsClaimLeavesNoLeader(t *testing.T) {
+	for _, o := range []Options{{}, {Lease: true}, {Lease: true, Try: true}} {
+		synctest.Test(t, func(t *testing.T) {
+			target := new(slowClaims)
+			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+			defer cancel()
+			if _, err := o.Campaign(ctx, target, time.Minute); !errors.Is(err, context.DeadlineExceeded) {
+				t.Fatalf("%+v: got %v, want %v", o, err, context.DeadlineExceeded)
+			}
+			time.Sleep(time.Second)
+			if seen, _ := target.Read(t.Context()); seen.Token == "" || !seen.Resigned {
+				t.Errorf("%+v: got %+v, want a claim that was stored and withdrawn", o, seen)
+			}
+		})
 	}
 }

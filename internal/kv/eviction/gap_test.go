@@ -31,8 +31,8 @@ func (l *sizedLog) write(key, size uint64, purge bool) {
 	if purge {
 		room = 1
 	}
-	for i := len(l.messages) - 1; i >= 0; i-- {
-		if l.messages[i].key != key {
+	for i, v := range slices.Backward(l.messages) {
+		if v.key != key {
 			continue
 		}
 		if room--; room < 0 {

@@ -86,6 +86,13 @@ func (p Policy) HasKeptRows() bool { return p.Bounded() || p.Ended() || p.wasBou
 // ListsAllRows reports whether a key that the log does not list is known to be deleted.
 func (p Policy) ListsAllRows() bool { return p.ListingTruth() == protocol.TruthYes }
 
+// HasAllRows reports whether a log has every row that a store should have. expiredAreGone is true if the store has seen
+// no limit but TTLs, and keeps no row beyond those.
+func HasAllRows(r kv.Retention, c kv.Cursor, expiredAreGone bool) bool {
+	p := Of(r).Remembering(c)
+	return p.ListsAllRows() || (expiredAreGone && p.OnlyByTTL())
+}
+
 // ListingTruth returns whether a key that the log does not list is known to be deleted. It returns TruthUnknown if the
 // log's retention is unknown and no eviction has been seen.
 func (p Policy) ListingTruth() protocol.Truth { return protocol.ListingTruth(p.r.Protocol(), p.seen) }
@@ -99,7 +106,7 @@ func (p Policy) OldEnough(age time.Duration) bool {
 func UpTo(log kv.LogInfo) uint64 {
 	// A message that never expires, such as a fence record, keeps First from advancing.
 	p := Of(log.Retention)
-	evictsInOrder := p.Evicts() && !p.ByTTL()
+	evictsInOrder := p.Evicts() && !p.ByTTL() && !log.Markers.MessageTTL
 	if evictsInOrder && !log.Mirror {
 		return max(log.First, 1) - 1
 	}

@@ -53,7 +53,8 @@ func Lowered(id kv.LogIdentity, r kv.Retention) kv.LogIdentity {
 // it.
 func EvictedUnderRemovedLimit(known kv.LogIdentity, r kv.Retention) bool {
 	floor := gapAfter(kv.OpenRequest{Known: known}).Floor
-	hadMaxAge := floor.Life > ShortestTTL && floor.Life != Unlimited
+	isOfMarkers := floor.Life == r.Floor.Life // in a history, the server raises each TTL to that of the markers
+	hadMaxAge := floor.Life > ShortestTTL && floor.Life != Unlimited && !isOfMarkers
 	wasBounded := floor != kv.Floor{} && (hadMaxAge || hasSizeLimit(floor))
 	return wasBounded && !Of(r).Bounded() && !r.Unknown && r.First > 1
 }

@@ -42,10 +42,13 @@ type Doubt struct {
 	Lost bool
 }
 
+// MayHideExpiry reports whether the fold may serve a row that has ended by a TTL which it never saw.
+func (s Skip) MayHideExpiry() bool { return s.ByTTL && s.Mirrors }
+
 // Doubt returns the consequences of the skip.
 func (s Skip) Doubt() Doubt {
 	gap := s.Why&kv.AuditMarkers != 0
-	d := Doubt{Why: s.Why, Urgent: gap && (s.ByTTL && s.Mirrors || s.Routine)}
+	d := Doubt{Why: s.Why, Urgent: gap && (s.MayHideExpiry() || s.Routine)}
 	if s.Evicted || gap && s.ByTTL && s.Continues {
 		d.Why, d.Lost = s.Why&^kv.AuditMarkers|kv.AuditListing, true
 	}

@@ -81,3 +81,12 @@ func ServerDeduplicates(c *jetstream.StreamConfig) bool {
 func ReportsTooManyBatches(c *jetstream.StreamConfig) bool {
 	return versionAtLeast(c.Metadata[MetaVersion], 2, 14, 0)
 }
+
+// MaySkipChecks reports whether a version is known to confuse the subjects that the messages of a batch expect, if they
+// have the same length. It then takes the result of one check for another (nats-server#8376).
+func MaySkipChecks(version string) bool {
+	isBetween := func(minor, fixed int) bool {
+		return versionAtLeast(version, 2, minor, 0) && !versionAtLeast(version, 2, minor, fixed)
+	}
+	return isBetween(12, 14) || isBetween(14, 4)
+}

@@ -37,5 +37,7 @@ func (st *Stream) EndIfOverdue(u *kv.Update) {
 // can remove them with a write. It goes by the cached settings.
 func (st *Stream) TTLSettings() (hasTTLs, hasHistory bool) {
 	c := &st.Settings.Load().Config
-	return (c.AllowMsgTTL && !st.NoTTLs) || st.sawWrittenTTL.Load(), c.MaxMsgsPerSubject != 1 && c.AllowRollup
+	hasTTLs = c.AllowMsgTTL || st.SeenTTL.IsSeen()
+	hasHistory = c.MaxMsgsPerSubject != 1 && c.AllowRollup
+	return hasTTLs, hasHistory
 }

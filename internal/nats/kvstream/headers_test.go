@@ -52,7 +52,7 @@ func FuzzStoredHeaders(f *testing.F) {
 	at := time.Unix(1700000000, 7)
 	f.Fuzz(func(t *testing.T, block, data []byte) {
 		for _, deletes := range []bool{false, true} {
-			b := &Stream{Prefix: "$KV.b.", Config: Config{EmptyIsTombstone: deletes}}
+			b := &Stream{Prefix: "$KV.b.", EmptyIsTombstone: deletes}
 			u, err := b.DecodeStored(jsclient.StoredMsg{Subject: "$KV.b.k", Seq: 9, Header: block, Data: data,
 				Time: at})
 			if err != nil {

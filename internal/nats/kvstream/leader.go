@@ -82,7 +82,7 @@ func (st *Stream) isRestarting(err error) bool {
 // AwaitConnection waits while the client reconnects. If ctx ends first, the error says why the connection is down.
 // An urgent request does not wait, since it can take a second connection.
 func (st *Stream) AwaitConnection(ctx context.Context) error {
-	for !st.API.IsUrgent(ctx) && st.API.Conn.IsReconnecting() {
+	for !st.API.IsUrgent(ctx) && st.IsDialing() {
 		if st.Connected(ctx) == nil || ctx.Err() == nil {
 			continue
 		}

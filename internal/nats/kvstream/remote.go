@@ -17,7 +17,7 @@ import (
 	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/nats/jsclient"
 	"github.com/typedfold/fold/internal/nats/natsperm"
-	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/internal/nats/sidebucket"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -56,7 +56,7 @@ func (st *Stream) Read(
 ) (msg jsclient.StoredMsg, found bool, err error) {
 	info := st.API.Reach.LastInfo()
 	isOwnRecord := st.API.Heartbeats || kv.Reserved(strings.TrimPrefix(req.LastFor+req.NextFor, st.Prefix)) // and small
-	if isOwnRecord || info == nil || side.Describes(info.Config.Description) || jsapi.Local(st.API.Conn, info) {
+	if isOwnRecord || info == nil || sidebucket.Describes(info.Config.Description) || jsapi.Local(st.API.Conn, info) {
 		return st.API.Message(ctx, st.Name, req)
 	}
 	if err := ctx.Err(); err != nil {

@@ -6,6 +6,8 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/kv/bucket"
+	"github.com/typedfold/fold/internal/kv/eviction"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
@@ -36,23 +38,38 @@ func TestRestoredStreamHasNoKnownAge(t *testing.T) {
 
 func TestLifeOfAMessage(t *testing.T) {
 	for name, c := range map[string]struct {
-		history         int64
-		noTTLs, sawSome bool
-		want            time.Duration
+		history int64
+		sawTTL  bool
+		want    time.Duration
 	}{
-		"any TTL":                {1, false, false, time.Second},
-		"TTLs that are raised":   {5, false, false, time.Minute},
-		"stated to have no TTLs": {1, true, false, time.Hour},
-		"which was not true":     {1, true, true, time.Second},
+		"any TTL":               {1, true, time.Second},
+		"TTLs that are raised":  {5, true, time.Minute},
+		"TTLs that nobody uses": {1, false, time.Hour},
 	} {
 		st := &Stream{}
-		st.NoTTLs = c.noTTLs
-		st.sawWrittenTTL.Store(c.sawSome)
+		st.SeenTTL = new(bucket.SeenTTL)
+		if c.sawTTL {
+			st.SeenTTL.Note()
+		}
 		info := &jetstream.StreamInfo{Config: jetstream.StreamConfig{
 			MaxAge: time.Hour, AllowMsgTTL: true, SubjectDeleteMarkerTTL: time.Minute, MaxMsgsPerSubject: c.history,
 		}}
 		if got := st.Retention(info).Floor.Life; got != c.want {
 			t.Errorf("%s: got %v, want %v", name, got, c.want)
+		}
+	}
+}
+
+func TestAMessageThatOutlivesTheMaxAgeHidesNoEviction(t *testing.T) {
+	now := time.Unix(100_000, 0)
+	for age, want := range map[time.Duration]bool{time.Minute: false, time.Hour: true} {
+		st := &Stream{}
+		info := &jetstream.StreamInfo{
+			Config: jetstream.StreamConfig{MaxAge: time.Hour, AllowMsgTTL: true}, TimeStamp: now,
+			State: jetstream.StreamState{FirstSeq: 1, LastSeq: 9, Msgs: 2, FirstTime: now.Add(-age)},
+		}
+		if got := eviction.Of(st.Retention(info)).HasEvicted(); got != want {
+			t.Errorf("with a first message of the age %v, HasEvicted is %t, want %t", age, got, want)
 		}
 	}
 }

@@ -80,9 +80,6 @@ func (st *Stream) Unreplicated() bool {
 func (st *Stream) CheckTTL(c *jetstream.StreamConfig, ttl time.Duration) error {
 	op := "TTL " + ttl.String()
 	switch {
-	case st.NoTTLs:
-		return st.Unsupported(op, "NoTTLs", "is stated to have no TTLs",
-			"unset fold.BucketConfig.NoTTLs on every node first")
 	case c.Mirror != nil && jsclient.LevelOfVersion(st.API.Conn.ConnectedServerVersion()) >= jsclient.LevelMessageTTL:
 		// The origin's settings can't be read, so its server decides.
 	case !c.AllowMsgTTL:

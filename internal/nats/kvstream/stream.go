@@ -33,10 +33,12 @@ type Config struct {
 	Bucket string
 	// LargeKeys has the keys that have had a large value.
 	LargeKeys *bucket.LargeKeys
+	// SeenTTL is set once a message is read to which a client has given a TTL. The server's own markers don't count.
+	SeenTTL *bucket.SeenTTL
 
 	// These come from natskv.BucketConfig.
 	Timeout, InactiveThreshold time.Duration
-	NoTTLs, EmptyIsTombstone   bool
+	EmptyIsTombstone           bool
 }
 
 // Stream is the stream of one bucket. It is safe for concurrent use once the bucket is open.
@@ -52,13 +54,13 @@ type Stream struct {
 	Unlimited atomic.Bool
 
 	// ignoresTTL is set while the stream copies messages from others without applying their TTLs. Any other stream that
-	// has a message with one allows them. sawTTL is set once such a message is read.
-	ignoresTTL, sawTTL atomic.Bool
-	// sawWrittenTTL is like sawTTL, but the server's own markers don't count.
-	sawWrittenTTL atomic.Bool
+	// has a message with one allows them. sawPermanent is set once a message with the TTL "never" is read.
+	ignoresTTL, sawPermanent atomic.Bool
 	// cutOff is set from when a mirror was found without its origin, until it has caught up.
 	cutOff         atomic.Bool
-	asking         chan struct{}             // cancellable lock of AskLeader
+	asking         chan struct{}                 // cancellable lock of AskLeader
+	dialing        atomic.Pointer[chan struct{}] // see dialed
+	status         func() nats.Status
 	consumerDenied atomic.Pointer[time.Time] // when a read was last denied its consumer
 	remote         remoteReads
 	settingsReads  SharedRead[*jetstream.StreamInfo]
@@ -66,7 +68,9 @@ type Stream struct {
 
 // New returns a stream of which nothing is known yet. It sends no request.
 func New(c Config) *Stream {
-	return &Stream{Config: c, Asker: rand.Text()[:12], asking: make(chan struct{}, 1)}
+	return &Stream{
+		Config: c, Asker: rand.Text()[:12], asking: make(chan struct{}, 1), status: natsdial.QuickStatus(c.API.Conn),
+	}
 }
 
 // Deadline bounds one operation.
@@ -77,28 +81,65 @@ func (st *Stream) Deadline(ctx context.Context) (context.Context, context.Cancel
 // Connected waits briefly for the connection, so that an outage is reported well before the operation's deadline.
 func (st *Stream) Connected(ctx context.Context) error {
 	nc := st.API.Conn
-	if nc.IsConnected() {
+	status := st.status()
+	for began := time.Now(); isDialing(status) && ctx.Err() == nil; status = st.status() {
+		isOnlyBusy := status == nats.CONNECTING && natsdial.Failure(nc) == nil // as on a congested link
+		var late <-chan time.Time
+		if left := connectWait - time.Since(began); left > 0 {
+			late = time.After(left)
+		} else if !isOnlyBusy {
+			break
+		}
+		select {
+		case <-st.dialed():
+		case <-late:
+		case <-ctx.Done():
+		}
+	}
+	if status == nats.CONNECTED || status == nats.DRAINING_SUBS || status == nats.DRAINING_PUBS {
 		return nil
 	}
-	changed := nc.StatusChanged(nats.CONNECTED, nats.CLOSED)
-	defer nc.RemoveStatusListener(changed)
-	if nc.IsConnected() {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, connectWait)
-	defer cancel()
-	select {
-	case <-changed:
-	case <-ctx.Done():
-	}
-	if nc.IsConnected() {
-		return nil
+	if status == nats.CONNECTING && natsdial.Failure(nc) == nil {
+		return ctx.Err()
 	}
 	err := fmt.Errorf("bucket %q: %w: %s", st.Bucket, ErrNotConnected, natsdial.WhyDown(nc))
 	if natsdial.LoginRefused(nc) {
 		return loginError{err}
 	}
 	return err
+}
+
+// isDialing takes a result of natsdial.Status.
+func isDialing(status nats.Status) bool {
+	return status == nats.RECONNECTING || status == nats.CONNECTING
+}
+
+// IsDialing reports whether the client is reconnecting, or its mutex is held for another reason.
+func (st *Stream) IsDialing() bool { return isDialing(st.status()) }
+
+// dialed returns a channel that is closed once the connection is up or closed, or after connectWait. One goroutine
+// waits for the connection's mutex on behalf of all callers.
+func (st *Stream) dialed() <-chan struct{} {
+	done := make(chan struct{})
+	for !st.dialing.CompareAndSwap(nil, &done) {
+		if running := st.dialing.Load(); running != nil {
+			return *running
+		}
+	}
+	go func() {
+		nc := st.API.Conn
+		changed := nc.StatusChanged(nats.CONNECTED, nats.CLOSED)
+		defer nc.RemoveStatusListener(changed)
+		if nc.IsReconnecting() {
+			select {
+			case <-changed:
+			case <-time.After(connectWait):
+			}
+		}
+		st.dialing.Store(nil)
+		close(done)
+	}()
+	return done
 }
 
 // WhyDown returns an error if the connection is known to be down. It does not wait for the connection's mutex.

@@ -6,7 +6,6 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -58,7 +57,7 @@ func TestAFrontierAfterACutIsMarked(t *testing.T) {
 			w.onMessage(delivery(5, 1, 0))
 			wantBehind(t, w, 5, false)
 			w.in.cutAt = time.Now()
-			w.in.probed = &probeResult{head: 9, Position: jsapi.Position{Scanned: 9, Delivered: 1}, at: w.in.cutAt.Add(c.read)}
+			w.in.probed = &probeResult{head: 9, Scanned: 9, Delivered: 1, at: w.in.cutAt.Add(c.read)}
 			wantBehind(t, w, 9, true)
 			w.onMessage(delivery(10, 2, 0))
 			wantBehind(t, w, 10, c.next)
@@ -70,7 +69,7 @@ func TestAFrontierAfterACutIsMarked(t *testing.T) {
 func TestAProbeWaitsForTheDeliveriesThatItCounts(t *testing.T) {
 	w := idleWatch(kv.AllKeys())
 	w.onMessage(delivery(5, 1, 0))
-	w.in.probed = &probeResult{head: 9, Position: jsapi.Position{Scanned: 9, Delivered: 2}, at: time.Now()}
+	w.in.probed = &probeResult{head: 9, Scanned: 9, Delivered: 2, at: time.Now()}
 	wantBehind(t, w, 5, false)
 	if d, ok, err := w.take(t.Context(), kv.Delivery{}, 100, 1<<20); ok || err != nil {
 		t.Errorf("with a delivery on its way: frontier %d, %v", d.Frontier, err)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -48,6 +49,21 @@ func Status(nc *nats.Conn) nats.Status {
 		}
 	}
 	return nats.CONNECTING
+}
+
+// QuickStatus returns a function that is like Status, and cheap enough for each request.
+func QuickStatus(nc *nats.Conn) func() nats.Status {
+	mu := mutexOf(nc)
+	return func() nats.Status {
+		for tries := 0; mu != nil && tries < 4; tries++ { // publishers hold the mutex for a moment
+			if mu.TryRLock() {
+				mu.RUnlock()
+				return nc.Status()
+			}
+			runtime.Gosched()
+		}
+		return Status(nc)
+	}
 }
 
 // AwaitUp returns an error if nc is known to be down. While [Connect] is still trying its servers for the first time,

@@ -29,12 +29,20 @@ func Failure(nc *nats.Conn) error {
 // WhyDown describes a connection that is down, with its servers' addresses and no credentials. Unless [Connect] made nc,
 // only the error of a handshake is known, since nats.go keeps no other.
 func WhyDown(nc *nats.Conn) string {
+	status := Status(nc)
+	isBlocked := status == nats.CONNECTING
+	if isBlocked {
+		status = nats.RECONNECTING
+	}
 	if err := Failure(nc); err != nil {
-		return fmt.Sprintf("%v: %v", nc.Status(), err)
+		return fmt.Sprintf("%v: %v", status, err)
+	}
+	if isBlocked {
+		return status.String()
 	}
 	servers := nc.Servers()
 	slices.Sort(servers)
-	text := fmt.Sprintf("%v (%s)", nc.Status(), strings.Join(servers, ", "))
+	text := fmt.Sprintf("%v (%s)", status, strings.Join(servers, ", "))
 	if err := nc.LastError(); err != nil {
 		if nc.IsReconnecting() { // otherwise the error may be from after the handshake
 			err = ExplainLogin(err)
@@ -49,7 +57,7 @@ func WhyDown(nc *nats.Conn) string {
 // A server's expired certificate does not count. That is an outage, which no setting of the client can mend.
 func LoginRefused(nc *nats.Conn) bool {
 	err := Failure(nc)
-	if err == nil {
+	if err == nil && Status(nc) != nats.CONNECTING {
 		err = nc.LastError()
 	}
 	return errors.Is(err, nats.ErrAuthorization) || isLoginTooLong(err) || isLoginStalled(err) || isTLSMismatch(err)

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/internal/nats/sidebucket"
 )
 
 // MaxLoginBytes is nats-server's default max_control_line. It limits the CONNECT line, which holds a user's JWT and so its permissions.
@@ -88,7 +88,7 @@ func (u User) ShortPermissions() (Permissions, error) {
 func (u User) streams() (names []string) {
 	for _, bucket := range u.Buckets {
 		names = append(names, "KV_"+bucket)
-		for _, k := range side.Kinds() {
+		for _, k := range sidebucket.Kinds() {
 			names = append(names, k.Stream(bucket))
 		}
 	}

@@ -213,10 +213,11 @@ func (l *listener) handle(nc *nats.Conn, sub *nats.Subscription, err error) {
 		q.found = l
 		return
 	}
+	isQuiet := l.isQuiet(err) // before the report, after which a quiet watch may stop
 	if nc == l.nc {
 		l.report(err)
 	}
-	if l.next != nil && !l.isQuiet(err) {
+	if l.next != nil && !isQuiet {
 		l.next(nc, sub, err)
 	}
 }

@@ -1,6 +1,6 @@
 package natsperm
 
-import "github.com/typedfold/fold/internal/nats/side"
+import "github.com/typedfold/fold/internal/nats/sidebucket"
 
 const (
 	Node     Role = "node"     // joins the fleet
@@ -9,7 +9,7 @@ const (
 )
 
 // Roster returns the name of the bucket that lists a bucket's nodes.
-func Roster(bucket string) string { return side.Roster.Bucket(bucket) }
+func Roster(bucket string) string { return sidebucket.Roster.Bucket(bucket) }
 
 // FleetAsk and FleetReply return the prefixes of the subjects of a fleet's questions and answers. One token follows.
 func FleetAsk(bucket string) string   { return fleetPrefix + bucket + ".ask." }
@@ -20,7 +20,7 @@ const fleetPrefix = "_FOLD."
 // FleetRights returns every subject that package fleet publishes to for a bucket. Only an owner may create the roster: a
 // stream's settings can make the server publish to any subject.
 func FleetRights(bucket string) []Right {
-	all, askers, roster := []Role{Node, Observer, Operator}, []Role{Observer, Operator}, "."+side.Roster.Stream(bucket)
+	all, askers, roster := []Role{Node, Observer, Operator}, []Role{Observer, Operator}, "."+sidebucket.Roster.Stream(bucket)
 	return []Right{
 		{apiPrefix + "STREAM.INFO.KV_" + bucket, all, "Open the bucket"},
 		{apiPrefix + "STREAM.MSG.GET.KV_" + bucket, askers, "Read the write that the nodes should have"},
@@ -45,7 +45,7 @@ func subscriptions(bucket string) []Right {
 	}
 }
 
-// ExportAsk and ExportReply return the prefixes of the subjects on which a bucket's nodes ask each other for an artifact,
+// ExportAsk and ExportReply return the prefixes of the subjects on which a bucket's nodes ask each other for rows,
 // and reply. One token follows.
 func ExportAsk(bucket string) string   { return fleetPrefix + bucket + ".export." }
 func ExportReply(bucket string) string { return fleetPrefix + bucket + ".exporting." }
@@ -56,7 +56,7 @@ func SurvivorAsk(bucket string) string   { return fleetPrefix + bucket + ".holde
 func SurvivorReply(bucket string) string { return fleetPrefix + bucket + ".holding." }
 
 const (
-	Restorer Role = "restorer" // asks for artifacts, and downloads them; a Reader may too
+	Restorer Role = "restorer" // asks for rows, and downloads artifacts; a Reader may too
 	Exporter Role = "exporter" // also publishes them, and so decides the rows of other nodes; a Writer may too
 )
 
@@ -79,14 +79,14 @@ func healRolesOf(lean bool) healRoles {
 // streams are in SetupRights.
 func (r healRoles) rights(bucket string) []Right {
 	readers, owner, both, exporter := []Role{Reader, Writer, Owner}, []Role{Owner}, r.restore, r.export
-	permit, name, turns := side.Permit.Bucket(bucket), side.Manifests.Bucket(bucket), side.Turns.Bucket(bucket)
+	permit, name, turns := sidebucket.Permit.Bucket(bucket), sidebucket.Manifests.Bucket(bucket), sidebucket.Turns.Bucket(bucket)
 	return []Right{
 		{apiPrefix + "STREAM.INFO.KV_" + permit, readers, "Open the permit's bucket"},
 		{apiPrefix + "STREAM.MSG.GET.KV_" + permit, readers, "Read the permit"},
 		{"$KV." + permit + ".>", owner, "Write it"},
 		{SurvivorAsk(bucket), r.askSurvivors, "Ask who holds the rows of a lost bucket"},
 		{SurvivorReply(bucket) + "*", r.hold, "Reply to that"},
-		{ExportAsk(bucket) + "*", both, "Ask for an artifact, or for evicted rows"},
+		{ExportAsk(bucket) + "*", both, "Ask for evicted rows"},
 		{apiPrefix + "STREAM.INFO.KV_" + name, both, "List the artifacts"},
 		{apiPrefix + "STREAM.MSG.GET.KV_" + name, both, "Read the pointer, manifests and leases"},
 		{apiPrefix + "STREAM.MSG.GET.OBJ_" + name, both, "Download"},
@@ -107,7 +107,7 @@ func (r healRoles) subscriptions(bucket string) []Right {
 	return []Right{
 		{SurvivorAsk(bucket), r.hold, "Hear who asks for the rows of a lost bucket"},
 		{SurvivorReply(bucket) + "*", r.askSurvivors, "Receive the replies of the nodes that hold its rows"},
-		{ExportAsk(bucket) + "*", r.export, "Receive requests for an artifact"},
+		{ExportAsk(bucket) + "*", r.export, "Receive requests for evicted rows"},
 		{ExportReply(bucket) + "*", r.restore, "Receive the replies"},
 	}
 }
@@ -119,8 +119,8 @@ const (
 
 // HeartbeatRights returns every subject that sessions and elections publish to besides those of Rights.
 func HeartbeatRights(bucket string) []Right {
-	both, session, beats := []Role{Session, Leader}, []Role{Session}, side.Heartbeats.Bucket(bucket)
-	stream := "." + side.Heartbeats.Stream(bucket)
+	both, session, beats := []Role{Session, Leader}, []Role{Session}, sidebucket.Heartbeats.Bucket(bucket)
+	stream := "." + sidebucket.Heartbeats.Stream(bucket)
 	return []Right{
 		{apiPrefix + "STREAM.INFO" + stream, both, "Open the heartbeat bucket"},
 		{apiPrefix + "STREAM.CREATE" + stream, both, "Create it; not needed once it exists"},
@@ -146,7 +146,7 @@ func SetupRights(bucket string) []Right {
 		{apiPrefix + "STREAM.DELETE.KV_" + bucket, owner, "Remove the bucket"},
 		{apiPrefix + "STREAM.PURGE.KV_" + bucket, owner, "Remove its old delete markers"},
 	}
-	for _, k := range side.Kinds() {
+	for _, k := range sidebucket.Kinds() {
 		stream := k.Stream(bucket)
 		rights = append(rights,
 			Right{apiPrefix + "STREAM.INFO." + stream, owner, "Check a side bucket"},
@@ -156,8 +156,8 @@ func SetupRights(bucket string) []Right {
 			Right{apiPrefix + "STREAM.DELETE." + stream, owner, "Remove it, or move it to other storage"},
 		)
 	}
-	for _, k := range []side.Kind{side.Roster, side.Permit, side.Manifests} {
+	for _, k := range []sidebucket.Kind{sidebucket.Roster, sidebucket.Permit, sidebucket.Manifests} {
 		rights = append(rights, Right{"$KV." + k.Bucket(bucket) + ".>", owner, "Copy its contents to other storage"})
 	}
-	return append(rights, Right{apiPrefix + "STREAM.PURGE." + side.Files.Stream(bucket), owner, "Empty it before a move to other storage"})
+	return append(rights, Right{apiPrefix + "STREAM.PURGE." + sidebucket.Files.Stream(bucket), owner, "Empty it before a move to other storage"})
 }

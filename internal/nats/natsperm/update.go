@@ -3,7 +3,7 @@ package natsperm
 import (
 	"slices"
 
-	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/internal/nats/sidebucket"
 )
 
 // Update is a change of an existing user's allow lists. It adds Permissions.
@@ -53,7 +53,7 @@ func (u User) Update() (Update, error) {
 // taken from a role belongs here, since its subject still takes room in the logins of existing users.
 func retiredRights(bucket string) (rights []Right) {
 	for _, request := range []string{"CREATE", "MSG.NEXT", "INFO", "DELETE"} {
-		subject := apiPrefix + "CONSUMER." + request + "." + side.Roster.Stream(bucket) + ".>"
+		subject := apiPrefix + "CONSUMER." + request + "." + sidebucket.Roster.Stream(bucket) + ".>"
 		rights = append(rights, Right{subject, []Role{Observer, Operator}, "List the roster"})
 	}
 	return rights

@@ -90,7 +90,7 @@ func (s *store) upload(ctx context.Context, key string, r io.Reader) (_ entry, e
 			s.discard(ctx, b)
 		}
 	}()
-	meta := jetstream.ObjectInfo{ObjectMeta: jetstream.ObjectMeta{Name: b.name()}, Bucket: s.name, NUID: b.ID, Deleted: true}
+	meta := jetstream.ObjectInfo{Name: b.name(), Bucket: s.name, NUID: b.ID, Deleted: true}
 	b.First, err = s.publishJSON(ctx, via(s.metaSubject(b.name())), meta, nil)
 	if errors.Is(err, nats.ErrNoResponders) && s.kvPrefix != "" {
 		return entry{}, fmt.Errorf("%w; if the store is in another JetStream domain, let the leaf link pass %s, "+
@@ -179,7 +179,7 @@ func (s *store) clean(ctx context.Context, b *blob, olderThan time.Duration) err
 		return err
 	}
 	// Either this write fails, or the last one of an upload that still runs.
-	meta := jetstream.ObjectInfo{ObjectMeta: jetstream.ObjectMeta{Name: b.name()}, Bucket: s.name, NUID: b.ID, Deleted: true}
+	meta := jetstream.ObjectInfo{Name: b.name(), Bucket: s.name, NUID: b.ID, Deleted: true}
 	if err := s.replaceMeta(ctx, via, meta, seen.Seq); err != nil {
 		return err
 	}

@@ -7,7 +7,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/nats/natsperm"
-	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/internal/nats/sidebucket"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
@@ -33,7 +33,7 @@ func TestUploadsAvoidTheSubjectsOfOtherStores(t *testing.T) {
 	if n := shared(); n != 3 {
 		t.Errorf("an old store: %d messages on the usual subjects", n)
 	}
-	testkit.Must(t, side.Of(js, "edge", natsperm.Request).WithStore("store").Maintain(ctx, side.Files))
+	testkit.Must(t, sidebucket.Of(js, "edge", natsperm.Request).WithStore("store").Maintain(ctx, sidebucket.Files))
 	if n := shared(); n != 0 {
 		t.Errorf("an updated store: %d messages on the usual subjects", n)
 	}

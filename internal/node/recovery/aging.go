@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/shares"
+	"github.com/typedfold/fold/internal/fold/recovery/shares"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 )

@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/ahead"
-	"github.com/typedfold/fold/internal/fold/shares"
+	"github.com/typedfold/fold/internal/fold/recovery/ahead"
+	"github.com/typedfold/fold/internal/fold/recovery/shares"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -48,7 +48,7 @@ func TestARunWaitsAWhileUntilTheNodesAreReady(t *testing.T) {
 		},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			r := &run{Config: Config{Operator: quietOperator{}, DryRun: c.isDryRun}, nodes: &c.fleet}
+			r := &run{Operator: quietOperator{}, DryRun: c.isDryRun, nodes: &c.fleet}
 			r.result.Permitted = c.isPermitted
 			testkit.Must(t, r.awaitReady(t.Context(), c.fleet.state()))
 
@@ -66,7 +66,7 @@ func TestALossDuringTheWaitForReadyNodesFailsTheRun(t *testing.T) {
 	for _, recovered := range []kv.LogInfo{{Created: time.Unix(1, 0)}, {Last: 5}} { // re-created, and restored
 		synctest.Test(t, func(t *testing.T) {
 			fleet := &slowFleet{readyAt: 1}
-			r := &run{Config: Config{Operator: quietOperator{}}, nodes: fleet, result: Result{Permitted: true}}
+			r := &run{Operator: quietOperator{}, nodes: fleet, result: Result{Permitted: true}}
 			s := fleet.state()
 			s.Log = recovered
 			wantRefusal(t, r.awaitReady(t.Context(), s), "changed")
@@ -78,7 +78,7 @@ func TestASurveyThatFailsBecauseOfALossFailsTheRun(t *testing.T) {
 	for _, loss := range []error{kv.ErrBucketNotFound, kv.ErrLogRewound} {
 		synctest.Test(t, func(t *testing.T) {
 			fleet := &slowFleet{readyAt: 1, err: loss}
-			r := &run{Config: Config{Operator: quietOperator{}}, nodes: fleet, result: Result{Permitted: true}}
+			r := &run{Operator: quietOperator{}, nodes: fleet, result: Result{Permitted: true}}
 			if err := r.awaitReady(t.Context(), fleet.state()); !errors.Is(err, loss) {
 				t.Errorf("the wait returns %v, want %v", err, loss)
 			}

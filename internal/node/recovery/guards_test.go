@@ -9,8 +9,8 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/fold/ahead"
-	"github.com/typedfold/fold/internal/fold/shares"
+	"github.com/typedfold/fold/internal/fold/recovery/ahead"
+	"github.com/typedfold/fold/internal/fold/recovery/shares"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/kv"
@@ -46,7 +46,7 @@ func TestEachRiskOfTheFleetNeedsItsOwnName(t *testing.T) {
 		{"unconfirmed_rows", shares.Risks{Incomplete: node}},
 		{"older_store", shares.Risks{Late: node}},
 	} {
-		r := &run{Config: Config{Operator: quietOperator{}}}
+		r := &run{Operator: quietOperator{}}
 		for _, other := range slices.DeleteFunc(ForcibleReasons(), func(s string) bool { return s == c.reason }) {
 			testkit.Must(t, r.Force.Set(other))
 		}
@@ -91,7 +91,7 @@ func TestARowThatAgesOutBeforeTheSwitchIsNoSuccess(t *testing.T) {
 		b := testkit.Value(natskv.Open(ctx, testkit.Value(jetstream.New(nc)), "edge", config))
 		testkit.Value(b.Put(ctx, "a", []byte("1"), kv.PutOptions{}))
 
-		r := &run{Config: Config{Bucket: b, Operator: quietOperator{}}, nodes: lackingNode{}}
+		r := &run{Bucket: b, Operator: quietOperator{}, nodes: lackingNode{}}
 		r.waited = map[string]bool{"n": true}
 		log := testkit.Value(b.Info(ctx))
 		testkit.Must(t, r.findAging(ctx, log))

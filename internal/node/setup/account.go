@@ -7,7 +7,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/internal/nats/sidebucket"
 )
 
 // Room is what an account has for streams of one storage and one number of replicas. A limit of -1 is none.
@@ -138,11 +138,11 @@ func (r *Room) String() string {
 const leastFiles = 1 << 20
 
 // admit returns an error if the account can't hold some new side buckets, and a new data bucket unless that is nil.
-func (r *Room) admit(data *config, kinds []side.Kind) error {
+func (r *Room) admit(data *config, kinds []sidebucket.Kind) error {
 	streams, bytes := len(kinds), int64(0)
 	for _, k := range kinds {
 		bytes += k.MaxBytes()
-		if k == side.Files {
+		if k == sidebucket.Files {
 			bytes += leastFiles
 		}
 	}
@@ -214,13 +214,13 @@ func (r *Room) admitSettings(data *config) error {
 func nearlyFull(used, limit int64) bool { return limit > 0 && used >= limit-limit/10 }
 
 // findings checks the room. absent are the side buckets that it does not hold.
-func (r *Room) findings(absent []side.Kind) (all []Finding) {
+func (r *Room) findings(absent []sidebucket.Kind) (all []Finding) {
 	const hint = "remove or shrink other streams, or raise the account's limits"
 	if nearlyFull(r.Bytes, r.MaxBytes) {
 		text := fmt.Sprintf("the account uses %s of its %s of %s storage, and refuses all writes once it is full", size(r.Bytes), size(r.MaxBytes), r.Storage)
 		all = append(all, Finding{Level: Problem, Subject: "account", Topic: "full", Text: text, Hint: hint})
 	}
-	byFeature := map[string][]side.Kind{}
+	byFeature := map[string][]sidebucket.Kind{}
 	for _, k := range absent {
 		byFeature[k.Feature()] = append(byFeature[k.Feature()], k)
 	}

@@ -15,7 +15,7 @@ import (
 
 	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/nats/natsperm"
-	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/internal/nats/sidebucket"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -44,8 +44,8 @@ func OfNode(js jetstream.JetStream, name string) *Bucket {
 	return b
 }
 
-func (b *Bucket) sides() *side.Set {
-	return side.Of(b.js, b.name, natsperm.Request).WithTries(b.tries, b.gaveUp)
+func (b *Bucket) sides() *sidebucket.Set {
+	return sidebucket.Of(b.js, b.name, natsperm.Request).WithTries(b.tries, b.gaveUp)
 }
 
 // domain returns the JetStream domain that the bucket's requests name, or "".
@@ -133,7 +133,7 @@ func (b *Bucket) update(ctx context.Context, changes map[string]any) error {
 	if err := b.endFallback(ctx, changes); err != nil {
 		return err
 	}
-	api := side.API{Request: b.request, HasCode: hasCode}
+	api := sidebucket.API{Request: b.request, HasCode: hasCode}
 	if err := api.UpdateStream(ctx, b.stream, changes); err != nil {
 		return err
 	}

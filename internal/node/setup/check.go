@@ -12,7 +12,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/nats/jsapi"
-	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/internal/nats/sidebucket"
 	"github.com/typedfold/fold/internal/sys/failure"
 	"github.com/typedfold/fold/internal/sys/shell"
 )
@@ -22,7 +22,7 @@ type Wanted struct {
 	// Settings must be valid.
 	Settings Settings
 	// Kinds are the side buckets that must exist. Others are checked if they do.
-	Kinds []side.Kind
+	Kinds []sidebucket.Kind
 	// MayEvict lets Fix change a setting so that the server removes values, stops evicting, or gives the bucket a new
 	// creation time.
 	MayEvict bool
@@ -31,6 +31,8 @@ type Wanted struct {
 	// OfSurvivor says how to report a running node that still holds the rows of an earlier bucket of this name. If it
 	// is empty, Check does not look for such a node.
 	OfSurvivor Level
+	// OfWaiting is the same for nodes that wait for evicted rows.
+	OfWaiting Level
 }
 
 // Check reads the bucket, its side buckets and its account, and changes nothing. It returns an error only if it can't
@@ -46,7 +48,7 @@ func (b *Bucket) Check(ctx context.Context, want Wanted) (*Report, error) {
 		r.add(versionFindings(version)...)
 	}
 	settings := want.Settings.over(defaults())
-	var absent []side.Kind
+	var absent []sidebucket.Kind
 	if info == nil {
 		b.checkAbsent(ctx, r)
 	} else {
@@ -58,9 +60,11 @@ func (b *Bucket) Check(ctx context.Context, want Wanted) (*Report, error) {
 		r.add(b.dataFindings(ctx, info)...)
 		r.add(b.valueSizeFindings(info)...)
 		absent = b.checkSides(ctx, r, b.checkMirror(ctx, r, info, want), want)
-		b.checkHandOvers(ctx, r, info, want)
 		if want.OfSurvivor != "" {
 			r.add(b.survivorFindings(ctx, info, want.OfSurvivor)...)
+		}
+		if want.OfWaiting != "" {
+			r.add(b.waitingFindings(ctx, r, info, want.OfWaiting)...)
 		}
 	}
 	if r.Account, err = b.room(ctx, settings, r.Streams); err != nil {
@@ -81,14 +85,14 @@ func (b *Bucket) newReport(info *jetstream.StreamInfo) *Report {
 	return &Report{Bucket: b.name, Streams: []Stream{b.describe(b.stream, dataFeature, info)}, Findings: []Finding{}}
 }
 
-// find looks a side bucket up. The error is that of side.Set.Find.
-func (b *Bucket) find(ctx context.Context, k side.Kind) (Stream, side.Found, error) {
+// find looks a side bucket up. The error is that of sidebucket.Set.Find.
+func (b *Bucket) find(ctx context.Context, k sidebucket.Kind) (Stream, sidebucket.Found, error) {
 	found, err := b.sides().Find(ctx, k)
 	s := b.describe(k.Stream(b.name), k.Feature(), found.Info)
 	switch {
-	case errors.Is(err, side.ErrForeign):
+	case errors.Is(err, sidebucket.ErrForeign):
 		s.State = Foreign
-	case err != nil && !errors.Is(err, side.ErrMissing):
+	case err != nil && !errors.Is(err, sidebucket.ErrMissing):
 		s.State = Unknown
 	}
 	return s, found, err
@@ -100,7 +104,7 @@ func (b *Bucket) checkAbsent(ctx context.Context, r *Report) {
 		"to make a new one, run: " + b.command("create")
 	r.add(b.finding(Problem, "exists", hint, "does not exist"))
 	var orphans []string
-	for _, k := range side.Kinds() {
+	for _, k := range sidebucket.Kinds() {
 		s, found, err := b.find(ctx, k)
 		r.Streams = append(r.Streams, s)
 		if s.State == Unknown {
@@ -116,16 +120,16 @@ func (b *Bucket) checkAbsent(ctx context.Context, r *Report) {
 }
 
 // home returns the bucket that a side bucket belongs to. root is the bucket that takes b's writes.
-func (b *Bucket) home(k side.Kind, root *Bucket) *Bucket {
-	if k == side.Roster || k == side.Heartbeats {
+func (b *Bucket) home(k sidebucket.Kind, root *Bucket) *Bucket {
+	if k == sidebucket.Roster || k == sidebucket.Heartbeats {
 		return root
 	}
 	return b
 }
 
 // checkSides checks the side buckets, and returns those that are absent beside b. root is nil if it can't be read.
-func (b *Bucket) checkSides(ctx context.Context, r *Report, root *Bucket, want Wanted) (absent []side.Kind) {
-	kinds := slices.DeleteFunc(side.Kinds(), func(k side.Kind) bool { return b.home(k, root) == nil })
+func (b *Bucket) checkSides(ctx context.Context, r *Report, root *Bucket, want Wanted) (absent []sidebucket.Kind) {
+	kinds := slices.DeleteFunc(sidebucket.Kinds(), func(k sidebucket.Kind) bool { return b.home(k, root) == nil })
 	streams, findings := make([]Stream, len(kinds)), make([][]Finding, len(kinds))
 	var checks sync.WaitGroup
 	for i, k := range kinds {
@@ -143,9 +147,9 @@ func (b *Bucket) checkSides(ctx context.Context, r *Report, root *Bucket, want W
 	return absent
 }
 
-func (b *Bucket) checkSide(ctx context.Context, k side.Kind, want Wanted) (s Stream, all []Finding) {
+func (b *Bucket) checkSide(ctx context.Context, k sidebucket.Kind, want Wanted) (s Stream, all []Finding) {
 	s, found, err := b.find(ctx, k)
-	if k == side.Roster && (s.State == Present || s.State == Absent) {
+	if k == sidebucket.Roster && (s.State == Present || s.State == Absent) {
 		all = b.rosterFindings(ctx, found.Info, want.AcceptRoster)
 	}
 	required := slices.Contains(want.Kinds, k)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/kv/bucket"
 	"github.com/typedfold/fold/internal/kv/trim"
 	"github.com/typedfold/fold/internal/nats/kvstream"
 	"github.com/typedfold/fold/runtime/kv"
@@ -165,8 +166,10 @@ func (c *Compaction) keepsPurge(k kv.KeyVersion) bool {
 
 // isRemovableMarker reports whether k is the marker of a delete or a purge that a compaction may remove at some age.
 // fold's own records are delete markers too. The marker of an expired value is left to its TTL, since it tells an audit
-// that the row was evicted and not deleted.
-func isRemovableMarker(k kv.KeyVersion) bool { return k.Op.Removes() && kv.WritableKey(k.Key) == nil }
+// that the row was evicted and not deleted. A burial without a TTL would never go, so it is removable too.
+func isRemovableMarker(k kv.KeyVersion) bool {
+	return (k.Op.Removes() || bucket.IsPermanentBurial(k.Op, k.TTL)) && kv.WritableKey(k.Key) == nil
+}
 
 // isOld reports whether k is known to have been written by a time.
 func isOld(k kv.KeyVersion, cutoff int64) bool { return k.UnixNano > 0 && k.UnixNano <= cutoff }
@@ -258,10 +261,12 @@ func compactionWarnings(name string, c *config, o CompactOptions) []string {
 		warnings = append(warnings, "purge markers are removed too, so a node or a mirror that has been away "+behind+
 			" can keep a revoked key or an erased secret, even if a wait passes")
 	}
-	if c.MaxAge > 0 || c.AllowMsgTTL || discardsOld(c) {
-		warnings = append(warnings, "the bucket can evict rows, by a limit or because it allows TTLs, "+
-			"so a node that has been away "+behind+
-			" keeps the deleted rows of a table that keeps evicted rows, until it restores an artifact")
+	const keepsDeleted = ", so a node that has been away %s keeps the deleted rows of a table %s, until it asks a peer"
+	switch {
+	case hasLimit(c):
+		warnings = append(warnings, fmt.Sprintf("the bucket can evict rows"+keepsDeleted, behind, "that keeps those"))
+	case c.AllowMsgTTL:
+		warnings = append(warnings, fmt.Sprintf("the bucket allows TTLs"+keepsDeleted, behind, "with ON_AGE_OUT_KEEP"))
 	}
 	if c.MaxMsgsPerSubject != 1 {
 		warnings = append(warnings, "the earlier values of the deleted keys are removed too")

@@ -12,8 +12,9 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/follow/kept"
 	"github.com/typedfold/fold/internal/nats/jsapi"
-	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/internal/nats/sidebucket"
 	"github.com/typedfold/fold/internal/sys/failure"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -40,7 +41,7 @@ type plan struct {
 	isNew bool
 	// root is the bucket that takes its writes. It is nil if no side bucket of that one is wanted.
 	root    *Bucket
-	missing []side.Kind
+	missing []sidebucket.Kind
 }
 
 // Create creates what is missing of the bucket and the wanted side buckets. mirror is nil unless the bucket is to be one.
@@ -68,8 +69,8 @@ func (b *Bucket) Create(ctx context.Context, want Wanted, mirror *jetstream.Stre
 	case err != nil:
 		return nil, err
 	}
-	if p.isNew && p.data.AllowMsgTTL {
-		r.add(b.finding(Note, "ttls", ttlsHint, ttlsText))
+	if p.isNew && hasLimit(p.data) {
+		r.add(b.finding(Note, "eviction", kept.ChoiceHint, evictsText))
 	}
 	r.recordCreation(created, want.Kinds)
 	return r, nil
@@ -77,7 +78,7 @@ func (b *Bucket) Create(ctx context.Context, want Wanted, mirror *jetstream.Stre
 
 // recordCreation turns the report of a check into that of Create. Only the settings of the wanted streams decide whether
 // it is OK, so that a script which runs Create at each start does not fail for a server that is down.
-func (r *Report) recordCreation(created []string, kinds []side.Kind) {
+func (r *Report) recordCreation(created []string, kinds []sidebucket.Kind) {
 	var wanted []string
 	for i, s := range r.Streams {
 		if s.State == Present && slices.Contains(created, s.Name) {
@@ -118,19 +119,19 @@ func (b *Bucket) plan(ctx context.Context, want Wanted, mirror *jetstream.Stream
 	if err != nil {
 		return nil, err
 	}
-	if slices.ContainsFunc(want.Kinds, func(k side.Kind) bool { return b.home(k, nil) == nil }) {
+	if slices.ContainsFunc(want.Kinds, func(k sidebucket.Kind) bool { return b.home(k, nil) == nil }) {
 		var settings *config
 		if p.root, settings, err = b.root(ctx, p.data); err != nil {
 			return nil, err
 		}
 		if p.root != b {
-			atRoot := slices.DeleteFunc(slices.Clone(want.Kinds), func(k side.Kind) bool { return b.home(k, p.root) == b })
+			atRoot := slices.DeleteFunc(slices.Clone(want.Kinds), func(k sidebucket.Kind) bool { return b.home(k, p.root) == b })
 			if p.missing, err = p.root.planSides(ctx, atRoot, settings, false); err != nil {
 				return nil, err
 			}
 		}
 	}
-	beside := slices.DeleteFunc(slices.Clone(want.Kinds), func(k side.Kind) bool { return b.home(k, p.root) != b })
+	beside := slices.DeleteFunc(slices.Clone(want.Kinds), func(k sidebucket.Kind) bool { return b.home(k, p.root) != b })
 	missing, err := b.planSides(ctx, beside, p.data, p.isNew)
 	p.missing = append(p.missing, missing...)
 	return p, err
@@ -189,7 +190,7 @@ func (b *Bucket) planMirror(ctx context.Context, want Settings, mirror *jetstrea
 
 // planSides returns the wanted side buckets that are missing. It checks that the account has room for them, and for the
 // data bucket if that is new.
-func (b *Bucket) planSides(ctx context.Context, kinds []side.Kind, data *config, isNew bool) (missing []side.Kind, err error) {
+func (b *Bucket) planSides(ctx context.Context, kinds []sidebucket.Kind, data *config, isNew bool) (missing []sidebucket.Kind, err error) {
 	var known []Stream
 	for _, k := range kinds {
 		if err := ValidateName(k.Stream(b.name)[len("KV_"):]); err != nil {
@@ -228,7 +229,7 @@ func (b *Bucket) carryOut(ctx context.Context, p *plan, want Wanted) (created []
 		}
 		created = append(created, b.stream)
 	}
-	var early map[side.Kind]error
+	var early map[sidebucket.Kind]error
 	if len(p.missing) > 1 && b.lacksAReplica(ctx) {
 		b.hasWaited = p.isNew && p.data.Mirror == nil
 		early = b.createTogether(ctx, p)
@@ -263,12 +264,12 @@ func (b *Bucket) lacksAReplica(ctx context.Context) bool {
 // createTogether creates missing side buckets at once, and returns their results. A cluster may choose a dead server to
 // lead a new stream, and each such stream then waits for an election. It leaves out the object store, whose size
 // depends on what the others have reserved.
-func (b *Bucket) createTogether(ctx context.Context, p *plan) map[side.Kind]error {
-	results := map[side.Kind]error{}
+func (b *Bucket) createTogether(ctx context.Context, p *plan) map[sidebucket.Kind]error {
+	results := map[sidebucket.Kind]error{}
 	var mu sync.Mutex
 	var creating sync.WaitGroup
 	for _, k := range p.missing {
-		if k == side.Files {
+		if k == sidebucket.Files {
 			continue
 		}
 		creating.Go(func() {
@@ -282,7 +283,7 @@ func (b *Bucket) createTogether(ctx context.Context, p *plan) map[side.Kind]erro
 	return results
 }
 
-func (b *Bucket) createSide(ctx context.Context, k side.Kind) error {
+func (b *Bucket) createSide(ctx context.Context, k sidebucket.Kind) error {
 	_, err := b.sides().Ensure(ctx, k)
 	if errors.Is(err, nats.ErrPermissionViolation) {
 		return b.advised(err)

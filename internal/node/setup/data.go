@@ -87,7 +87,26 @@ func (b *Bucket) dataFindings(ctx context.Context, info *jetstream.StreamInfo) [
 			all = append(all, b.markerFindings(ctx, bound, info)...)
 		}
 	}
-	return slices.Concat(all, b.limitFindings(info), b.featureFindings(info))
+	return slices.Concat(all, b.limitFindings(info), b.featureFindings(info), b.sourceFindings(&info.Config))
+}
+
+// sourcedWindow is the shortest duplicate window. Before 2.12, a server takes 0 for its default.
+const sourcedWindow = 100 * time.Millisecond
+
+// sourceFindings reports a bucket that may drop a sourced row. A stream leader that has restarted forgets the IDs of
+// overwritten messages, so the next row with a unique value may have the ID of the last one.
+func (b *Bucket) sourceFindings(c *config) []Finding {
+	if len(c.Sources) == 0 || c.Duplicates <= sourcedWindow {
+		return nil
+	}
+	f := b.finding(Problem, "duplicate_window",
+		"run: "+b.fixCommand()+"; write the tables that have a unique index only at the source",
+		"has sources and a duplicate window of %v, so it may drop a row with a unique value "+
+			"after a source has restarted",
+		c.Duplicates)
+	f.mend = b.changing(c, map[string]any{"duplicate_window": sourcedWindow})
+	f.done = saying("changed the duplicate window of %v from %v to %v", b, c.Duplicates, sourcedWindow)
+	return []Finding{f}
 }
 
 // fenceFindings reports a fenced bucket whose batches were turned off.
@@ -194,7 +213,7 @@ func (b *Bucket) featureFindings(info *jetstream.StreamInfo) (all []Finding) {
 		note("batches", purpose, "--batches", "allows no batches, fences or Lead")
 	}
 	if c.MaxAge > 0 && c.SubjectDeleteMarkerTTL == 0 && (c.Storage == jetstream.FileStorage || !c.AllowMsgTTL) {
-		note("markers", "for fences and Lead, with Config.NATS.NoTTLs on nodes that keep evicted rows",
+		note("markers", "for fences and Lead",
 			"--marker-ttl 1s", "has a max age and no expiry markers, so it can't keep a fencing token")
 	}
 	return all

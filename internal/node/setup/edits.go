@@ -9,7 +9,7 @@ import (
 
 	"github.com/typedfold/fold/internal/nats/jsapi"
 	"github.com/typedfold/fold/internal/nats/natsdial"
-	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/internal/nats/sidebucket"
 )
 
 // The warnings for a bucket on which an edit can change the creation time.
@@ -43,7 +43,9 @@ func (b *Bucket) guardCreationTime(findings []Finding, info *jetstream.StreamInf
 		return
 	}
 	// A move of the roster is recorded in the data bucket's metadata, and mends the roster's other findings too.
-	ofRoster := func(f Finding) bool { return info.Config.Mirror == nil && f.Subject == side.Roster.Stream(b.name) }
+	ofRoster := func(f Finding) bool {
+		return info.Config.Mirror == nil && f.Subject == sidebucket.Roster.Stream(b.name)
+	}
 	moves := slices.ContainsFunc(findings, func(f Finding) bool { return ofRoster(f) && f.Topic == "storage" })
 	for i := range findings {
 		f := &findings[i]

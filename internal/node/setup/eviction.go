@@ -3,6 +3,7 @@ package setup
 import (
 	"github.com/nats-io/nats.go/jetstream"
 
+	"github.com/typedfold/fold/internal/follow/kept"
 	"github.com/typedfold/fold/internal/kv/eviction"
 	"github.com/typedfold/fold/internal/nats/kvstream"
 )
@@ -17,11 +18,7 @@ const (
 	afterRaisedAge = "if nodes use artifacts, export again once the max age is raised, since an older artifact may " +
 		"lack evicted writes and still be accepted; use `fold export DIR --publish URL --key KEY`"
 
-	ttlsText    = "allows TTLs, so a node that starts after an overwrite or a delete reports that rows may be missing"
-	dropExpired = "give each table that is not for sessions " +
-		"on_age_out: ON_AGE_OUT_DROP"
-	noTTLs   = "set Config.NATS.NoTTLs if nobody writes with a TTL"
-	ttlsHint = "to end those reports, " + dropExpired + ", or " + noTTLs
+	evictsText = "evicts values, so each program must say what that means for its rows"
 )
 
 // enoughHotKeys is how many overwritten keys a size limit should allow for, if the bucket has no more keys than that.
@@ -48,7 +45,7 @@ func (b *Bucket) valueSizeFindings(info *jetstream.StreamInfo) []Finding {
 
 // keptRowFindings reports that a mirror's nodes can't get the rows that its origin evicts.
 func (b *Bucket) keptRowFindings(origin *config) []Finding {
-	if origin.MaxAge <= 0 && !discardsOld(origin) {
+	if !hasLimit(origin) {
 		return nil
 	}
 
@@ -58,8 +55,7 @@ func (b *Bucket) keptRowFindings(origin *config) []Finding {
 }
 
 // hidesEvictions reports whether the change of one setting ends the eviction of a bucket that may have evicted values.
-// TTLs don't count as a remaining cause, since nodes with NoTTLs disregard them. Neither does a limit that is new in
-// to, since that change may fail.
+// TTLs don't count as a remaining cause. Neither does a limit that is new in to, since that change may fail.
 func hidesEvictions(name string, info *jetstream.StreamInfo, to *config) bool {
 	from := &info.Config
 	stillByAge := from.MaxAge > 0 && to.MaxAge > 0
@@ -95,8 +91,22 @@ func evictionAdvice(name string, info *jetstream.StreamInfo, to *config) string 
 		return onlyOnNodes + "; to put them back, use " + writeBack
 	case name == "max_age" && to.MaxAge > 0 && tighter(info.Config.MaxAge, to.MaxAge):
 		return afterRaisedAge
-	case name == "allow_msg_ttl":
-		return "the bucket now " + ttlsText + "; " + ttlsHint
+	case beginsEviction(name, &info.Config, to):
+		return "the bucket now " + evictsText + "; " + kept.ChoiceHint
 	}
 	return ""
+}
+
+// hasLimit reports whether a bucket evicts by age or by size.
+func hasLimit(c *config) bool { return c.MaxAge > 0 || discardsOld(c) }
+
+// beginsEviction reports whether the change of one setting gives a bucket a max age, or makes it discard old values.
+func beginsEviction(name string, from, to *config) bool {
+	switch name {
+	case "max_age":
+		return from.MaxAge == 0 && to.MaxAge > 0
+	case "discard", "max_bytes":
+		return !discardsOld(from) && discardsOld(to)
+	}
+	return false
 }

@@ -24,7 +24,7 @@ const leftoverTopic = "leftovers"
 // canHaveLeftovers reports whether a row that only the mirror has is a leftover. Rows that an origin evicts are a
 // matter of the mirror's settings.
 func canHaveLeftovers(mirror, origin *jetstream.StreamInfo) bool {
-	return connected(mirror) && !otherLog(mirror, origin) && origin.Config.MaxAge <= 0 && !discardsOld(&origin.Config)
+	return connected(mirror) && !otherLog(mirror, origin) && !hasLimit(&origin.Config)
 }
 
 // mayHaveLeftovers reports whether a listing is worth its cost.

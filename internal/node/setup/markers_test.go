@@ -1,6 +1,7 @@
 package setup
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -76,4 +77,20 @@ func TestRoomOfDeletedKeysIncludesTheirHistory(t *testing.T) {
 	if got.Messages != 300 || got.Bytes != 210_000 {
 		t.Errorf("got %+v, want the whole bucket", got)
 	}
+}
+
+func TestFixShortensTheDuplicateWindowOfABucketWithSources(t *testing.T) {
+	withSource := func(c *config) { c.Sources = []*jetstream.StreamSource{{Name: "KV_hub"}} }
+	inShop(t, func(c *config) { withSource(c); c.Duplicates = 2 * time.Minute }, func(s shop) {
+		ctx := testkit.Context(s)
+		isFound := func() bool {
+			findings := testkit.Value(s.Check(ctx, Wanted{})).Findings
+			return slices.ContainsFunc(findings, func(f Finding) bool { return f.Topic == "duplicate_window" })
+		}
+		before := isFound()
+		testkit.Value(s.Fix(ctx, Wanted{}))
+		if after := isFound(); !before || after {
+			s.Errorf("the window is reported: %v, and after the fix: %v; want true and false", before, after)
+		}
+	})
 }

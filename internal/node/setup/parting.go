@@ -8,15 +8,15 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/kv/parting"
+	"github.com/typedfold/fold/internal/kv/diverge"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
 // pair returns the mirror b, whose settings are c, with the bucket that takes its writes. In a chain of mirrors, any of
 // them may be the one that has parted. The root is returned also with an error, if it is known.
-func (b *Bucket) pair(ctx context.Context, c *config) (_ parting.Pair, root *Bucket, err error) {
-	p := parting.Pair{Remedy: b.partedHint(c)}
+func (b *Bucket) pair(ctx context.Context, c *config) (_ diverge.Pair, root *Bucket, err error) {
+	p := diverge.Pair{Remedy: b.partedHint(c)}
 	root = b
 	copied := copiedKeys(c.Mirror)
 	for links := 0; c.Mirror != nil; links++ {
@@ -30,7 +30,7 @@ func (b *Bucket) pair(ctx context.Context, c *config) (_ parting.Pair, root *Buc
 			return p, b.originOf(m), err
 		}
 		c = &info.Config
-		p.Partial = p.Partial || c.Mirror != nil && (c.MaxAge > 0 || discardsOld(c)) // it may evict before it is copied
+		p.Partial = p.Partial || (c.Mirror != nil && hasLimit(c)) // it may evict before it is copied
 	}
 	both, err := b.bindCopies(ctx, root)
 	p.Mirror, p.Origin = both.mirror, filtered{both.origin, copied}
@@ -87,9 +87,9 @@ func (b *Bucket) partedHint(c *config) string {
 // checkParting compares all messages of a mirror with those of its origin. It returns no finding if they agree.
 func (b *Bucket) checkParting(ctx context.Context, c *config) (_ []Finding, hasLeftovers bool) {
 	p, root, err := b.pair(ctx, c)
-	var found parting.Result
+	var found diverge.Result
 	if err == nil {
-		found, err = parting.Compare(ctx, p, parting.Result{})
+		found, err = diverge.Compare(ctx, p, diverge.Result{})
 	}
 	switch {
 	case err != nil:
@@ -103,9 +103,9 @@ func (b *Bucket) checkParting(ctx context.Context, c *config) (_ []Finding, hasL
 }
 
 // PartingConfig sets the fields with which a node's tracker reaches this bucket and its origin.
-func (b *Bucket) PartingConfig(c parting.Config) parting.Config {
+func (b *Bucket) PartingConfig(c diverge.Config) diverge.Config {
 	root := b // as last found; only the tracker's task uses it
-	c.Open = func(ctx context.Context) (p parting.Pair, err error) {
+	c.Open = func(ctx context.Context) (p diverge.Pair, err error) {
 		info, err := b.info(ctx)
 		if err != nil {
 			return p, err

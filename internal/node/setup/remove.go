@@ -10,31 +10,31 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/internal/nats/sidebucket"
 )
 
 // Removal is a plan to delete streams. Those of its report that are Present will be deleted, in that order.
 type Removal struct {
 	*Report
 	bucket *Bucket
-	kinds  map[string]side.Kind // by the name of the stream
+	kinds  map[string]sidebucket.Kind // by the name of the stream
 }
 
 // PlanRemoval finds the bucket and its side buckets, or only the given kinds if there are any. It never looks at the origin
 // of a mirror. It returns an error if there is nothing to delete, or a stream can't be read.
-func (b *Bucket) PlanRemoval(ctx context.Context, only []side.Kind) (*Removal, error) {
+func (b *Bucket) PlanRemoval(ctx context.Context, only []sidebucket.Kind) (*Removal, error) {
 	info, err := b.info(ctx)
 	if err != nil {
 		return nil, b.advised(err)
 	}
 	// The data bucket is first, since nodes create no side bucket without it.
-	p := &Removal{Report: b.newReport(info), bucket: b, kinds: map[string]side.Kind{}}
-	kinds := side.Kinds()
+	p := &Removal{Report: b.newReport(info), bucket: b, kinds: map[string]sidebucket.Kind{}}
+	kinds := sidebucket.Kinds()
 	if len(only) > 0 {
 		p.Streams, kinds = nil, slices.Clone(only)
 	}
-	if i := slices.Index(kinds, side.Manifests); i >= 0 { // last, since others are recognised by it
-		kinds = append(slices.Delete(kinds, i, i+1), side.Manifests)
+	if i := slices.Index(kinds, sidebucket.Manifests); i >= 0 { // last, since others are recognised by it
+		kinds = append(slices.Delete(kinds, i, i+1), sidebucket.Manifests)
 	}
 	for _, k := range kinds {
 		s, found, err := b.find(ctx, k)
@@ -98,7 +98,7 @@ func (p *Removal) delete(ctx context.Context, stream string) (err error) {
 		api.RepeatsChanges = false // a node may have created the bucket again
 		err = api.Request(ctx, "STREAM.DELETE."+stream, nil, nil)
 	}
-	if errors.Is(err, side.ErrMissing) || hasCode(err, jetstream.JSErrCodeStreamNotFound) {
+	if errors.Is(err, sidebucket.ErrMissing) || hasCode(err, jetstream.JSErrCodeStreamNotFound) {
 		return nil
 	}
 	return err

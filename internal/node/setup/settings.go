@@ -13,7 +13,7 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/internal/nats/sidebucket"
 )
 
 type config = jetstream.StreamConfig
@@ -252,9 +252,9 @@ func parseChoice[T any](to *T, text, nameA string, a T, nameB string, b T) error
 }
 
 // Features returns the names of the features that have side buckets.
-func Features() []string { return featuresOf(side.Kinds()) }
+func Features() []string { return featuresOf(sidebucket.Kinds()) }
 
-func featuresOf(kinds []side.Kind) (names []string) {
+func featuresOf(kinds []sidebucket.Kind) (names []string) {
 	for _, k := range kinds {
 		names = append(names, k.Feature())
 	}
@@ -262,7 +262,7 @@ func featuresOf(kinds []side.Kind) (names []string) {
 }
 
 // KindsOf returns the side buckets of some features. The name "none" alone selects none.
-func KindsOf(features []string) ([]side.Kind, error) {
+func KindsOf(features []string) ([]sidebucket.Kind, error) {
 	if slices.Equal(features, []string{"none"}) {
 		return nil, nil
 	}
@@ -270,7 +270,7 @@ func KindsOf(features []string) ([]side.Kind, error) {
 	if len(features) == 0 || slices.ContainsFunc(features, unknown) {
 		return nil, fmt.Errorf("features %q: want some of %s", strings.Join(features, ","), strings.Join(Features(), ","))
 	}
-	return slices.DeleteFunc(side.Kinds(), func(k side.Kind) bool { return !slices.Contains(features, k.Feature()) }), nil
+	return slices.DeleteFunc(sidebucket.Kinds(), func(k sidebucket.Kind) bool { return !slices.Contains(features, k.Feature()) }), nil
 }
 
 var plainName = regexp.MustCompile(`^[\w-]+$`)

@@ -11,7 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/internal/nats/sidebucket"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 )
@@ -77,7 +77,7 @@ func TestRoomCountsReplicasUnlessTiered(t *testing.T) {
 		{tiered, config{Replicas: 3, MaxBytes: 30 << 20}, "needs 31.0 MiB"},
 		{tiered, config{Replicas: 1}, "in tier R1"},
 	} {
-		if got := fmt.Sprint(roomIn(c.account, &c.data).admit(&c.data, []side.Kind{side.Roster})); !strings.Contains(got, c.want) {
+		if got := fmt.Sprint(roomIn(c.account, &c.data).admit(&c.data, []sidebucket.Kind{sidebucket.Roster})); !strings.Contains(got, c.want) {
 			t.Errorf("%d bytes, %d replicas: got %s, want %s", c.data.MaxBytes, c.data.Replicas, got, c.want)
 		}
 	}
@@ -128,7 +128,7 @@ func TestMirrorsOfAReplicatedOrigin(t *testing.T) {
 
 func TestFixesThatCanChangeTheCreationTimeNeedYes(t *testing.T) {
 	js, _ := jetstream.New(new(nats.Conn))
-	b, roster := Of(js, "edge"), side.Roster.Stream("edge")
+	b, roster := Of(js, "edge"), sidebucket.Roster.Stream("edge")
 	fix := func(subject, topic string) Finding {
 		mend := func(context.Context) error { return nil }
 		return Finding{Subject: subject, Topic: topic, Hint: b.fixCommand(), mend: mend}

@@ -10,13 +10,13 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/internal/nats/sidebucket"
 	"github.com/typedfold/fold/internal/sys/failure"
 )
 
 // sideFindings returns the findings for the wrong settings of a side bucket.
-func (b *Bucket) sideFindings(k side.Kind, s Stream, wrong []side.Finding) (all []Finding) {
-	storage := slices.IndexFunc(wrong, func(w side.Finding) bool { return w.MoveBytes > 0 })
+func (b *Bucket) sideFindings(k sidebucket.Kind, s Stream, wrong []sidebucket.Finding) (all []Finding) {
+	storage := slices.IndexFunc(wrong, func(w sidebucket.Finding) bool { return w.MoveBytes > 0 })
 	var once sync.Once
 	var notMoved error
 	for i, w := range wrong {
@@ -52,13 +52,13 @@ func (b *Bucket) sideFindings(k side.Kind, s Stream, wrong []side.Finding) (all 
 }
 
 // move gives a side bucket the data bucket's storage. That begins with a delete, so it checks the account's room first.
-func (b *Bucket) move(ctx context.Context, k side.Kind, s Stream, bytes int64) error {
+func (b *Bucket) move(ctx context.Context, k sidebucket.Kind, s Stream, bytes int64) error {
 	data, err := b.info(ctx)
 	if err != nil {
 		return err
 	}
 	if data == nil {
-		return side.ErrNoData
+		return sidebucket.ErrNoData
 	}
 	room, err := b.room(ctx, &data.Config, nil)
 	if err == nil {
@@ -72,7 +72,7 @@ func (b *Bucket) move(ctx context.Context, k side.Kind, s Stream, bytes int64) e
 
 // rosterFindings reports a move of the roster that has not finished. roster is nil if it is absent.
 func (b *Bucket) rosterFindings(ctx context.Context, roster *jetstream.StreamInfo, accept bool) []Finding {
-	name := side.Roster.Stream(b.name)
+	name := sidebucket.Roster.Stream(b.name)
 	var created time.Time
 	if roster != nil {
 		created = roster.Created
@@ -81,14 +81,14 @@ func (b *Bucket) rosterFindings(ctx context.Context, roster *jetstream.StreamInf
 	switch {
 	case err == nil:
 		return nil
-	case !errors.Is(err, side.ErrIncomplete):
+	case !errors.Is(err, sidebucket.ErrIncomplete):
 		return []Finding{b.unchecked(name, "complete", err)}
 	}
 	f := Finding{Level: Problem, Subject: name, Topic: "complete", Text: err.Error(), Hint: failure.Hint(err)}
 	if accept {
 		f.done = saying("accepted stream %s as the complete roster", name)
 		f.mend = func(ctx context.Context) error {
-			if err := b.createSide(ctx, side.Roster); err != nil {
+			if err := b.createSide(ctx, sidebucket.Roster); err != nil {
 				return err
 			}
 			return b.advised(b.sides().AcceptRoster(ctx))

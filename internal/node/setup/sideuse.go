@@ -8,7 +8,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/nats/natsdial"
-	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/internal/nats/sidebucket"
 	"github.com/typedfold/fold/internal/sys/failure"
 	"github.com/typedfold/fold/internal/sys/task"
 )
@@ -18,8 +18,8 @@ func (b *Bucket) checkNotSide(info *jetstream.StreamInfo) error {
 	if info == nil {
 		return nil
 	}
-	if use, isSide := side.UseOf(b.name, info.Config.Description); isSide {
-		return refuse(side.RowsHint, "%v %s", b, use.Danger())
+	if use, isSide := sidebucket.UseOf(b.name, info.Config.Description); isSide {
+		return refuse(sidebucket.RowsHint, "%v %s", b, use.Danger())
 	}
 	return nil
 }
@@ -27,7 +27,7 @@ func (b *Bucket) checkNotSide(info *jetstream.StreamInfo) error {
 // sideUseFindings reports a bucket that is another bucket's side bucket.
 func (b *Bucket) sideUseFindings(info *jetstream.StreamInfo) []Finding {
 	if err := b.checkNotSide(info); err != nil {
-		return []Finding{{Level: Problem, Subject: b.stream, Topic: "name", Text: err.Error(), Hint: side.RowsHint}}
+		return []Finding{{Level: Problem, Subject: b.stream, Topic: "name", Text: err.Error(), Hint: sidebucket.RowsHint}}
 	}
 	return nil
 }
@@ -35,7 +35,7 @@ func (b *Bucket) sideUseFindings(info *jetstream.StreamInfo) []Finding {
 // WatchSideUse adds a task that reports a problem while the node has rows from another bucket's side bucket. The task
 // ends once it finds that the bucket is none. A node whose bucket has an ordinary name gets no task.
 func (b *Bucket) WatchSideUse(g *task.Group, hasRows func() bool) {
-	if !side.HasSuffix(b.name) {
+	if !sidebucket.HasSuffix(b.name) {
 		return
 	}
 

@@ -14,7 +14,7 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/internal/nats/sidebucket"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/runtime/kv"
@@ -46,7 +46,7 @@ func TestCommandsSucceedIfEveryOtherReadIsLost(t *testing.T) {
 		testkit.Value(s.js.Conn().SubscribeSync("$JS.NOT.>")) // so that the server reports no missing responders
 		ctx := testkit.Within(s, time.Hour)
 		b := Of(s.js, "edge")
-		want := Wanted{Kinds: side.Kinds()}
+		want := Wanted{Kinds: sidebucket.Kinds()}
 
 		_, err := b.Create(ctx, want, nil)
 		testkit.Must(s, err)

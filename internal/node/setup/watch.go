@@ -7,7 +7,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/typedfold/fold/internal/kv/parting"
+	"github.com/typedfold/fold/internal/kv/diverge"
 	"github.com/typedfold/fold/internal/nats/natsdial"
 	"github.com/typedfold/fold/internal/sys/failure"
 	"github.com/typedfold/fold/internal/sys/jitter"
@@ -25,7 +25,7 @@ const (
 // WatchMirror adds a task that compares a mirror's settings and keys with its origin's, and reports the first problem. The task
 // ends once it finds that the bucket is no mirror. It changes nothing.
 // It also sets the time of the tracker's routine check.
-func (b *Bucket) WatchMirror(g *task.Group, tracker *parting.Tracker) {
+func (b *Bucket) WatchMirror(g *task.Group, tracker *diverge.Tracker) {
 	w := &mirrorWatch{bucket: b, tasks: g, tracker: tracker}
 	g.Add(task.Task{
 		Name: "compare mirror", Part: failure.Mirror, Do: w.compare, Delay: pace.Jitter(failingEvery),
@@ -36,7 +36,7 @@ func (b *Bucket) WatchMirror(g *task.Group, tracker *parting.Tracker) {
 type mirrorWatch struct {
 	bucket    *Bucket
 	tasks     *task.Group
-	tracker   *parting.Tracker
+	tracker   *diverge.Tracker
 	counted   bool // the nodes of the site
 	leftovers leftoverWatch
 }

@@ -39,9 +39,6 @@ func (r remote) Elect(ctx context.Context, b Ballot) (elect.Seen, error) {
 	if err != nil {
 		return elect.Seen{}, err
 	}
-	if got.Kind == kindInvalid { // the ballot is valid, so the operation is unknown there
-		return elect.Seen{}, nova.Errorf(nova.CodeUnimplemented, "node %s leads the stream and is older: %s", r.node, got.Text)
-	}
 	_, err = got.result()
 	return elect.Seen{Token: got.Token, Fence: got.Fence, Beat: got.Beat, Resigned: got.Resigned}, err
 }

@@ -201,7 +201,7 @@ func (r remote) ReadState(ctx context.Context) (sequencer.State, error) {
 func (r remote) open(ctx context.Context, token string) (session, error) {
 	f := &remoteSession{
 		r: r, id: nuid.Next(), token: token, prefix: r.s.n.nc.NewInbox() + ".", waiting: map[uint64]func(sequencer.Result){}, lastSeen: time.Now(),
-		sessionEnd: sessionEnd{over: make(chan struct{})},
+		over: make(chan struct{}),
 	}
 	var err error
 	if f.sub, err = r.s.n.nc.Subscribe(f.prefix+"*", f.onResponse); err != nil {

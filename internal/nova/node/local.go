@@ -15,7 +15,7 @@ type local struct {
 }
 
 func (l local) open(ctx context.Context, token string) (session, error) {
-	h := &localSession{v: l.v, l: l.Leader, token: token, sessionEnd: sessionEnd{over: make(chan struct{})}}
+	h := &localSession{v: l.v, l: l.Leader, token: token, over: make(chan struct{})}
 	_, err := l.v.admitSession(ctx, l.Leader, token, func(st sequencer.State) {
 		h.flow, h.st = l.NewFlow(), st
 		l.v.local[h] = struct{}{}

@@ -177,7 +177,7 @@ func TestAReplacedLeaderNamesNoStaleToken(t *testing.T) {
 			return err
 		},
 		"append": func(w *troubled) error {
-			_, err := w.l.Append(w.t.Context(), Append{Append: protocol.Append{Token: "gen-0"}, Records: bodies("a")})
+			_, err := w.l.Append(w.t.Context(), Append{Token: "gen-0", Records: bodies("a")})
 			return err
 		},
 	} {

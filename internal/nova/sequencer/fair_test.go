@@ -8,7 +8,6 @@ import (
 	"github.com/typedfold/fold/internal/nova"
 	"github.com/typedfold/fold/internal/nova/frame"
 	"github.com/typedfold/fold/internal/nova/jslog"
-	"github.com/typedfold/fold/runtime/protocol"
 )
 
 // flooded is a leader with four sessions that have each submitted far more than the window holds. The test decides when its log
@@ -115,7 +114,7 @@ func TestAFenceWaitsForAWindow(t *testing.T) {
 		fenced, stored := 0, 0
 		id := w.l.NewFlow()
 		for range 4 * floodBatches {
-			a := Append{Flow: id, Append: protocol.Append{InSession: true}, Records: []nova.Record{{Body: make([]byte, floodBytes)}}}
+			a := Append{Flow: id, InSession: true, Records: []nova.Record{{Body: make([]byte, floodBytes)}}}
 			err := w.l.Submit(w.t.Context(), a, func(r Result) {
 				if r.Err == nil {
 					stored++

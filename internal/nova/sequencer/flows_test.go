@@ -10,7 +10,7 @@ import (
 )
 
 func waits(flow uint64, n int, size int64) item {
-	return item{append: &Append{Flow: Flow{id: flow}, Records: make([]nova.Record, n)}, reservation: reservation{size: size}}
+	return item{append: &Append{Flow: Flow{id: flow}, Records: make([]nova.Record, n)}, size: size}
 }
 
 // TestFlowsTakeTurns: turns are measured in bytes, and each flow keeps its order.

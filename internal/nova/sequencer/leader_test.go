@@ -15,7 +15,6 @@ import (
 	"github.com/typedfold/fold/internal/nova/jslog"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	"github.com/typedfold/fold/runtime/protocol"
 )
 
 func newLog(t testing.TB, c jslog.Config) *jslog.Log {
@@ -104,7 +103,7 @@ func TestLeader(t *testing.T) {
 			if err != nil || r.Start.SeqNum != 0 || r.End.SeqNum != 2 || r.Tail.SeqNum != 2 {
 				t.Fatalf("%+v, %v", r, err)
 			}
-			_, err = l.Append(ctx, Append{Append: protocol.Append{HasMatch: true, Match: 1}, Records: bodies("x")})
+			_, err = l.Append(ctx, Append{HasMatch: true, Match: 1, Records: bodies("x")})
 			if miss := nova.As(err, nova.CodeMissed); miss == nil || miss.Tail.SeqNum != 2 {
 				t.Fatalf("a miss: %v", err)
 			}
@@ -116,7 +115,7 @@ func TestLeader(t *testing.T) {
 			if out := nova.As(err, nova.CodeFenced); out == nil || out.Installed != "gen-1" {
 				t.Fatalf("a writer without token: %v", err)
 			}
-			r, err = l.Append(ctx, Append{Append: protocol.Append{Token: "gen-1", HasMatch: true, Match: 2}, Records: bodies("c")})
+			r, err = l.Append(ctx, Append{Token: "gen-1", HasMatch: true, Match: 2, Records: bodies("c")})
 			if err != nil || r.Start.SeqNum != 2 {
 				t.Fatalf("%+v, %v", r, err)
 			}
@@ -125,11 +124,11 @@ func TestLeader(t *testing.T) {
 			if s, err := two.ReadState(ctx); err != nil || s.Token != "gen-1" || s.Tail.SeqNum != 3 || s.Fence != 1 {
 				t.Fatalf("the next leader is at %+v, %v", s, err)
 			}
-			_, err = l.Append(ctx, Append{Append: protocol.Append{Token: "gen-1"}, Records: bodies("stale")})
+			_, err = l.Append(ctx, Append{Token: "gen-1", Records: bodies("stale")})
 			if away := nova.As(err, nova.CodeUnavailable); away == nil || away.Indefinite() {
 				t.Fatalf("the first leader after the second: %v", err)
 			}
-			if r, err = two.Append(ctx, Append{Append: protocol.Append{Token: "gen-1"}, Records: bodies("d")}); err != nil || r.Start.SeqNum != 3 {
+			if r, err = two.Append(ctx, Append{Token: "gen-1", Records: bodies("d")}); err != nil || r.Start.SeqNum != 3 {
 				t.Fatalf("%+v, %v", r, err)
 			}
 			frames(t, log)
@@ -144,7 +143,7 @@ func TestPipeline(t *testing.T) {
 	const n = 5000
 	results := make(chan Result, n)
 	for i := range n {
-		a := Append{Append: protocol.Append{HasMatch: true, Match: uint64(i)}, Records: bodies(fmt.Sprint(i))}
+		a := Append{HasMatch: true, Match: uint64(i), Records: bodies(fmt.Sprint(i))}
 		if err := l.Submit(ctx, a, func(r Result) { results <- r }); err != nil {
 			t.Fatal(err)
 		}

@@ -13,7 +13,7 @@ import (
 	"github.com/typedfold/fold/internal/proof/compat/testdata/old/oldfold"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/store/logstore"
 	"github.com/typedfold/fold/runtime/store/pebblestore"
@@ -64,8 +64,8 @@ func start(t *testing.T, bucket runtime.Bucket, s runtime.Store, o runtime.Optio
 		samples:  testkit.Value(oldfold.RegisterSample(b, runtime.Resident())),
 		pages:    testkit.Value(oldfold.RegisterPage(b)),
 		settings: testkit.Value(oldfold.RegisterSettings(b)),
-	}
-	n.Fold = testkit.Value(b.Start(testkit.Context(t)))
+
+		Fold: testkit.Value(b.Start(testkit.Context(t)))}
 	t.Cleanup(func() { testkit.Must(t, n.Close()) })
 	testkit.Must(t, n.WaitHydrated(testkit.Context(t)))
 	return n

@@ -149,8 +149,7 @@ func (d *driven) shows(s store.Store) error { return rowsOf(d.oracle.scan(s)) }
 
 // rowsOf returns err if it reports wrong data, and nil if a read merely failed.
 func rowsOf(err error) error {
-	var wrong *rowError
-	if errors.As(err, &wrong) {
+	if _, ok := errors.AsType[*rowError](err); ok {
 		return err
 	}
 	return nil

@@ -50,7 +50,7 @@ func culprit(trace string) string {
 // isStandard reports whether a function is of a package whose path begins with no domain, as the standard library's do.
 func isStandard(function string) bool {
 	domain, _, isPath := strings.Cut(function, "/")
-	if open := strings.IndexByte(domain, '('); !isPath || open >= 0 {
+	if found := strings.Contains(domain, "("); !isPath || found {
 		return !strings.HasPrefix(function, "main.") // a path's first slash comes before any argument
 	}
 	return !strings.Contains(domain, ".")

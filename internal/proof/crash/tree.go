@@ -112,7 +112,7 @@ func (c *cutter) intn(n int) int {
 // find returns the node at a path, or nil.
 func (t *tree) find(name string) *node {
 	n := t.root
-	for _, part := range strings.Split(path.Clean(name), "/") {
+	for part := range strings.SplitSeq(path.Clean(name), "/") {
 		if part == "" || part == "." {
 			continue
 		}
@@ -233,7 +233,7 @@ func (f treeFS) MkdirAll(name string) error {
 	f.tree.mu.Lock()
 	defer f.tree.mu.Unlock()
 	n := f.tree.root
-	for _, part := range strings.Split(path.Clean(name), "/") {
+	for part := range strings.SplitSeq(path.Clean(name), "/") {
 		if part == "" || part == "." {
 			continue
 		}

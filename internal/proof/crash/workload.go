@@ -236,8 +236,7 @@ func (l *workload) copies(m *moment) error {
 		l.tally.note(l.name + ", opened an export that was not done")
 		err = l.oracle.scan(s)
 		_ = s.Close()
-		var wrong *rowError
-		if errors.As(err, &wrong) {
+		if _, ok := errors.AsType[*rowError](err); ok {
 			return fmt.Errorf("what there is of the export at %d: %w", e.revision, err)
 		}
 		if err != nil {

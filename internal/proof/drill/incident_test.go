@@ -15,7 +15,7 @@ import (
 
 	"github.com/typedfold/fold/internal/sys/shell"
 	"github.com/typedfold/fold/internal/testkit"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 )
 
 // incidentSeeds returns the number of seeds that the variable INCIDENTS asks for, or else the usual one.

@@ -12,7 +12,7 @@ import (
 	storelayout "github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/sys/shell"
 	"github.com/typedfold/fold/internal/testkit"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 	"github.com/typedfold/fold/runtime/store/pebblestore"

@@ -60,11 +60,11 @@ type moment struct {
 
 // Kinds of messages. One message may be of several.
 const (
-	anyMessage  = "message"
-	rowMessage  = "row"
-	permit      = "permit"
-	progress    = "record of its progress"
-	afterPermit = "message after the permit"
+	anyMessage    = "message"
+	rowMessage    = "row"
+	permitMessage = "permit"
+	progress      = "record of its progress"
+	afterPermit   = "message after the permit"
 )
 
 func drawMoment(r *rand.Rand) moment {
@@ -73,7 +73,7 @@ func drawMoment(r *rand.Rand) moment {
 		moment{rowMessage, 2 + r.IntN(4)},
 		moment{rowMessage, 2 + r.IntN(20)},
 		moment{progress, 1 + r.IntN(2)},
-		moment{permit, 1},
+		moment{permitMessage, 1},
 		moment{afterPermit, 1 + r.IntN(8)},
 	)
 }
@@ -120,11 +120,11 @@ func (w *wiretap) note(line string) {
 	case strings.HasPrefix(subject, "$KV.edge.route."):
 		kinds = append(kinds, rowMessage)
 	case strings.HasPrefix(subject, "$KV.edge-permit.adopt-log "):
-		kinds = append(kinds, permit)
+		kinds = append(kinds, permitMessage)
 	case strings.HasPrefix(subject, "$KV.edge-permit."):
 		kinds = append(kinds, progress)
 	}
-	if w.sent[permit] > 0 {
+	if w.sent[permitMessage] > 0 {
 		kinds = append(kinds, afterPermit)
 	}
 
@@ -174,7 +174,7 @@ func (in *incident) runRecover(m *member, flags []string, killAt moment, rival f
 
 	run.code = cmd.ProcessState.ExitCode()
 	run.rows = tap.sent[rowMessage]
-	run.permits = tap.sent[permit]
+	run.permits = tap.sent[permitMessage]
 	end := fmt.Sprint("exits with ", run.code)
 	if run.code == exitKilled {
 		end = fmt.Sprintf("is killed before %s %d", killAt.kind, killAt.n)

@@ -100,7 +100,7 @@ func (in *incident) beginOpening(m *member) {
 
 	go func() {
 		defer close(o.done)
-		o.db, o.err = fold.Open(ctx, nc, m.dir, routesv1fold.Edge, opts...)
+		o.db, o.err = fold.Open(ctx, nc, m.dir, routesv1fold.Edge, append(opts, fold.KeepEvictedRows())...)
 	}()
 }
 

@@ -126,7 +126,7 @@ func refillFromABackup(t *testing.T) {
 	s.endRows()
 
 	// The node's disk is lost with the bucket.
-	refill := s.step("backups.md", "Refill a bucket from a fold's backup", 0)
+	refill := s.step("lost-bucket.md", "Refill a bucket from a fold's backup", 0)
 	s.withoutWrites(func() {
 		s.disk.stop()
 		testkit.Must(s, os.RemoveAll(s.store))
@@ -187,7 +187,7 @@ func moveToANewBucket(t *testing.T) {
 	s.putExpiring(shortTTL)
 	s.endRows()
 
-	move := s.step("deleted-keys.md", heading, 0)
+	move := s.step("lost-bucket.md", heading, 0)
 	if move.says("Stop the writers") {
 		s.pauseWriter()
 	}
@@ -201,7 +201,7 @@ func moveToANewBucket(t *testing.T) {
 	s.run(move)
 	s.awaitNotice()
 	s.startNodes()
-	s.contains(s.run(s.step("deleted-keys.md", heading, 1)), "2 applied")
+	s.contains(s.run(s.step("lost-bucket.md", heading, 1)), "2 applied")
 	s.finish()
 }
 

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/typedfold/fold/internal/node/heal"
+	"github.com/typedfold/fold/internal/node/permit"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -208,7 +208,7 @@ func TestOnlyAFurtherNodeWarns(t *testing.T) {
 	in.start(in.members...)
 	in.catchUp()
 	in.stop(source)
-	written := heal.WrittenStore{
+	written := permit.WrittenStore{
 		Scope: kv.AllKeys().String(), Revision: in.head(),
 		Log: testkit.Value(in.bucket.Info(in.ctx())).Created.UnixNano(),
 	}
@@ -224,9 +224,9 @@ func TestOnlyAFurtherNodeWarns(t *testing.T) {
 	in.happen()
 	in.delete("d", "x")
 	in.run(source, "lost-bucket.md", "restore-bucket")
-	permit := heal.PermitFor(testkit.Value(in.bucket.Info(in.ctx())))
-	permit.WrittenBack = []heal.WrittenStore{written}
-	testkit.Must(t, permit.Write(in.ctx(), in.js, "edge"))
+	fleetPermit := permit.For(testkit.Value(in.bucket.Info(in.ctx())))
+	fleetPermit.WrittenBack = []permit.WrittenStore{written}
+	testkit.Must(t, fleetPermit.Write(in.ctx(), in.js, "edge"))
 
 	in.start(in.members...)
 	for _, m := range in.members {

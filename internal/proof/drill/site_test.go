@@ -305,7 +305,7 @@ func (s *site) contains(text string, parts ...string) {
 var shellBlock = regexp.MustCompile("(?s)```sh\n(.*?)```")
 
 // runbookPages lists the runbook and the guides that hold its longer procedures.
-var runbookPages = []string{"operating.md", "lost-bucket.md", "backups.md", "sites.md", "deleted-keys.md"}
+var runbookPages = []string{"operating.md", "lost-bucket.md", "backups.md", "sites.md", "repair.md"}
 
 // section returns the runbook's text from a heading to the next.
 func (s *site) section(heading string) string {

@@ -3,7 +3,7 @@ package dst
 import (
 	"time"
 
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
@@ -102,7 +102,8 @@ var expiryStories = []*story{
 		during: func(w *world) { w.deliver(1, func(*kvtest.Log) { w.write("s.4", "s.5") }) },
 	},
 	{
-		name: "both kinds of table expired, restored", tables: routes | sessions, limits: ttls, plans: "restore",
+		name: "both kinds of table expired, restored", tables: routes | sessions, plans: "restore",
+		limits: kvtest.Limits{Evicts: true, AllowTTL: true},
 		before: func(w *world) {
 			w.write("n.old", "n.dead", "s.1", "s.2")
 			w.follow()
@@ -132,25 +133,6 @@ var expiryStories = []*story{
 			w.write(unseen[:4]...)
 		},
 		during: func(w *world) { w.deliver(1, func(l *kvtest.Log) { l.EvictTo(6) }) },
-	},
-	{
-		name: "continued, and settled by an artifact behind the fold", tables: routes, limits: evicts, repair: continues, emptySource: true,
-		plans: "continue, audit: settled",
-		before: func(w *world) {
-			w.write(seen...)
-			w.follow()
-			w.write("n.gap", "-n.dead", "n.brief", "n.both")
-			w.log.EvictTo(7)
-		},
-		then: steps(func(w *world) {
-			w.publish("a")
-			w.write("-n.brief", "n.later") // the artifact has n.brief, and must not bring it back
-		}, func(w *world) {
-			if !w.plain() { // after a restart the fold can use only an artifact that is not older
-				time.Sleep(time.Minute)
-				w.publish("b")
-			}
-		}),
 	},
 	{
 		name: "a first node with an empty source", tables: routes, limits: evicts, emptySource: true, plans: "relist", pending: kv.AuditListing,

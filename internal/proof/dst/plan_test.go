@@ -43,7 +43,7 @@ func units(st *story, all bool) (us []unit) {
 				if order == orderYield && size != 1 {
 					continue // there is never more than one
 				}
-				u := unit{schedule: schedule{story: st, backend: storeLog, face: face, order: order, max: size}, pairs: somePairs, triples: all}
+				u := unit{story: st, backend: storeLog, face: face, order: order, max: size, pairs: somePairs, triples: all}
 				if all || slices.Contains(whole, u.String()) {
 					u.pairs = 1
 				}
@@ -58,7 +58,7 @@ func units(st *story, all bool) (us []unit) {
 			}
 		}
 	}
-	u := unit{schedule: schedule{story: st, backend: storePebble, face: faceFold, order: orderWindow, max: 3}, pairs: pebblePairs}
+	u := unit{story: st, backend: storePebble, face: faceFold, order: orderWindow, max: 3, pairs: pebblePairs}
 	us = append(us, u)
 	if all {
 		u.order, u.max = orderBurst, 1

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/repair"
 	"github.com/typedfold/fold/runtime/store"
@@ -301,9 +301,6 @@ var mistakes = []mistake{
 	{name: "marks are not committed", story: "both kinds of table expired, continued", says: "the status counts", plant: dropping(byte(store.SpaceUnconfirmed))},
 	{name: "a gap is not recorded", story: "a gap under an open watch, continued", says: "is wrong and not marked", plant: dropping(store.MetaKey("unmarked")...)},
 	{name: "an unfinished first load is not recorded", story: "a first start", says: "Resumed is true", plant: dropping(store.MetaKey("loading")...)},
-	{name: "an artifact that settles lacks a row", story: "continued, and settled by an artifact behind the fold", says: "the current value", plant: func() plant {
-		return plant{artifact: func(a *memArtifact) repair.Artifact { return poor{a, "route.n.old"} }}
-	}},
 }
 
 // TestMistakesAreFound plants each mistake. One of a few schedules, which pass without it, must find it.

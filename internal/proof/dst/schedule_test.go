@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"strings"
 
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
 
@@ -111,7 +111,7 @@ func (s schedule) String() string {
 // parseSchedule reads what String writes.
 func parseSchedule(text string) (s schedule, err error) {
 	fields := map[string]string{}
-	for _, f := range strings.Fields(text) {
+	for f := range strings.FieldsSeq(text) {
 		name, value, ok := strings.Cut(f, "=")
 		if !ok {
 			return s, fmt.Errorf("%q is no name=value", f)
@@ -143,7 +143,7 @@ func (s *schedule) parseFaults(text string) error {
 	if text == "none" {
 		return nil
 	}
-	for _, f := range strings.Split(text, ",") {
+	for f := range strings.SplitSeq(text, ",") {
 		kind, number, _ := strings.Cut(f, "@")
 		at, err := strconv.Atoi(number)
 		if err != nil {

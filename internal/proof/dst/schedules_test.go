@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 
 	"github.com/typedfold/fold/internal/testkit"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -275,7 +275,7 @@ func (c *counter) check(t *testing.T) {
 // vacuous returns an error for each case that a story declares and no schedule reached.
 func (n *counts) vacuous(st *story) (problems []error) {
 	missing := func(what string) { problems = append(problems, fmt.Errorf("no schedule had %s", what)) }
-	for _, plan := range strings.Split(st.plans, ", ") {
+	for plan := range strings.SplitSeq(st.plans, ", ") {
 		if plan != "" && n.plans[plan] == 0 {
 			missing("the repair " + plan)
 		}

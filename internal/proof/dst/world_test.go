@@ -18,7 +18,7 @@ import (
 
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/repair"
@@ -312,8 +312,8 @@ func (w *world) Candidates(context.Context) ([]repair.Manifest, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	var all []repair.Manifest
-	for i := len(w.artifacts) - 1; i >= 0; i-- {
-		all = append(all, w.artifacts[i].m)
+	for _, v := range slices.Backward(w.artifacts) {
+		all = append(all, v.m)
 	}
 	return all, nil
 }

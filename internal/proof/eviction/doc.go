@@ -24,17 +24,21 @@
 // elections.
 //
 // TestRollouts replaces a fleet's nodes beside writers, on virtual time. A seed draws a plot: the bucket's limit and
-// its changes, each node's store, tables, scope and role, the order of each rollout, and a fault during it. The test
-// compares every ready node with a ledger of all stored writes, every 3 s and whenever an Open returns. It checks:
+// its changes, each node's store, tables, scope and role, the order of each rollout, and a fault during it. Half of the
+// seeds use artifacts, a third follow a mirror, and in a fifth the nodes are away in turn. The test compares every
+// ready node with a ledger of all stored writes, every 3 s and whenever an Open returns. It checks:
 //
-//   - A node with a wrong row reports a doubt. That excuses only a write which the node missed during its own fault,
-//     which a peer that may have filled it had missed, or which it could not know of since no marker was due.
+//   - A node with a wrong row reports a doubt, and lists a stale row as unconfirmed soon after it has caught up. That
+//     excuses only a write which the node missed during its own fault, which a peer or an exporter that may have filled
+//     it had missed, or which it could not know of since no marker was due or its artifact is older.
 //   - No store loses a row or goes back to an older value, whatever its doubt.
 //   - A conditional write that is stored rests on the key's last value. Only a node that has missed a row, and that no
-//     peer could tell of it, may take it for absent.
+//     peer could tell of it, may take it for absent, or one that has yet to notice the bucket's first limit.
 //   - A new store becomes ready beside peers that have its rows and may supply them, even if they all have a doubt.
 //     Otherwise it may wait, and the error of its Open has a hint.
-//   - A node that has served stays ready, and heals beside a peer that has missed nothing.
+//   - A node that has served stays ready, and gets each write that a reachable peer has received. If each write has
+//     reached one of them, all its rows are right and none is unconfirmed. On a mirror or with TTLs, a node counts as
+//     having missed all writes of its absence, even those that the bucket still had at its return.
 //
 // A failure prints the plot, the history and a replay command. A seed repeats the plot, but not the order of events
 // within one instant. A paused node only loses its link: its timers go on. A killed one closes its store.

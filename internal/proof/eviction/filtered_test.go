@@ -18,7 +18,7 @@ func TestFilteredMirrorIsNotBehindTheKeysThatItLeavesOut(t *testing.T) {
 		"size":    {MaxBytes: sizeLimit, MaxValueSize: valueLimit, DiscardOld: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := scenario{config: config, mirrored: true, noTTLs: true, filter: "$KV." + originBucket + ".route.>"}
+			s := scenario{config: config, mirrored: true, filter: "$KV." + originBucket + ".route.>"}
 			playSteps(t, s, func(f *fleet) {
 				f.addSite()
 				m := f.members[0]

@@ -15,6 +15,7 @@ import (
 
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
+	"github.com/typedfold/fold/internal/follow/core"
 	"github.com/typedfold/fold/internal/node/setup"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
@@ -169,7 +170,6 @@ func (f *fleet) add(name, bucket string) *member {
 func (f *fleet) start(m *member) {
 	configure := func(c *fold.Config) {
 		c.BucketName = m.bucket
-		c.NATS.NoTTLs = f.noTTLs
 		c.HTTP.NoSocket = true
 		c.Store.Memory = &pebblestore.Memory{Bytes: 4 << 20}
 	}
@@ -179,7 +179,7 @@ func (f *fleet) start(m *member) {
 	f.note("%s starts", m.name)
 	m.nc = testkit.Value(natstest.Connect(f.server.URL(),
 		nats.InProcessServer(m.link), nats.MaxReconnects(-1), nats.CustomReconnectDelay(reconnectDelay)))
-	options := []fold.Option{m.log, nodetest.NoBallast, configure}
+	options := []fold.Option{m.log, nodetest.NoBallast, fold.KeepEvictedRows(), configure}
 	if !f.noArtifacts {
 		options = append(options, fold.Artifacts())
 	}
@@ -189,6 +189,9 @@ func (f *fleet) start(m *member) {
 		f.fail("%s does not open: %v", m.name, err)
 	}
 
+	if f.sawTTL {
+		core.Follower(db.Fold).NoteTTL()
+	}
 	m.db = db
 	m.away = present
 }

@@ -31,7 +31,7 @@ func (f *fleet) wantDoubt(m *member, want bool) {
 }
 
 func TestPurgeWhoseTTLHasEndedIsADoubt(t *testing.T) {
-	playSteps(t, scenario{config: withMarkers()}, func(f *fleet) {
+	playSteps(t, scenario{config: withMarkers(), sawTTL: true}, func(f *fleet) {
 		m := f.add("a", originBucket)
 		f.put(tableKey(0))
 		f.pause(3 * ageLimit)
@@ -117,7 +117,7 @@ func TestRestartAfterAQuietHourIsNoDoubtUnderASizeLimit(t *testing.T) {
 func TestSiteNoticesALossBehindAPermanentMessage(t *testing.T) {
 	for name, loses := range map[string]bool{"a loss": true, "a quiet outage": false} {
 		t.Run(name, func(t *testing.T) {
-			playSteps(t, scenario{config: withMarkers(), mirrored: true, noTTLs: true}, func(f *fleet) {
+			playSteps(t, scenario{config: withMarkers(), mirrored: true}, func(f *fleet) {
 				f.addSite()
 				m := f.members[0]
 

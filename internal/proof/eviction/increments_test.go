@@ -152,7 +152,7 @@ func TestNoIncrementIsLostOrDoubled(t *testing.T) {
 	c.checkAndEvict("a change of leader", near, far)
 
 	// The far node's row becomes stale, and the bucket keeps no trace of that. The node refuses its increments
-	// until it has the other's artifact, which can take a minute.
+	// until it has the other's rows.
 	link.Set(natstest.Refusing)
 	c.start(near)
 	c.checkAndEvict("a cut link", near)

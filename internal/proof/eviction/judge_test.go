@@ -11,10 +11,9 @@ import (
 )
 
 const (
-	// noticeTime is how long a node that writes can reach may serve a wrong row without a doubt. It waits up to 30 s
-	// for an artifact before it marks its rows.
+	// noticeTime is how long a node that writes can reach may serve a wrong row without a doubt.
 	noticeTime = 45 * time.Second
-	// healTime is how long a node may need to get its rows from a peer. Peers export at most once a minute.
+	// healTime is how long a node may need to get its rows from a peer. It asks about every 30 s.
 	healTime = 3 * time.Minute
 	// auditTime is enough for the next routine audit.
 	auditTime = 11 * time.Minute

@@ -48,8 +48,8 @@ type scenario struct {
 	mirrored bool
 	// filter is the subject that the mirror copies, or empty for all.
 	filter string
-	// noTTLs is the nodes' setting of that name.
-	noTTLs bool
+	// sawTTL is true if the nodes take it that some client writes with TTLs.
+	sawTTL bool
 	// noArtifacts leaves out fold.Artifacts.
 	noArtifacts bool
 	// operated adds an operator, and gives node c a low payload limit.
@@ -61,7 +61,7 @@ type scenario struct {
 }
 
 // mayHaveTTLs reports whether a node must allow for a write whose own TTL has ended.
-func (s scenario) mayHaveTTLs() bool { return s.config.MarkerTTL > 0 && !s.noTTLs }
+func (s scenario) mayHaveTTLs() bool { return s.config.MarkerTTL > 0 && s.sawTTL }
 
 func (s scenario) String() string {
 	if s.rough {
@@ -97,7 +97,7 @@ func TestDoubtsMatchLosses(t *testing.T) {
 
 	scenarios := []scenario{
 		{name: "age", config: fold.BucketConfig{MaxAge: ageLimit}},
-		{name: "markers", config: withMarkers()},
+		{name: "markers", config: withMarkers(), sawTTL: true},
 		{name: "size", config: bySize},
 		{name: "both", config: byBoth},
 		{name: "mirror", config: fold.BucketConfig{MaxAge: ageLimit}, mirrored: true},
@@ -105,7 +105,7 @@ func TestDoubtsMatchLosses(t *testing.T) {
 	}
 	if testkit.IsLong() {
 		scenarios = append(scenarios,
-			scenario{name: "no-ttls", config: withMarkers(), noTTLs: true},
+			scenario{name: "no-ttls", config: withMarkers()},
 			scenario{name: "size-mirror", config: bySize, mirrored: true},
 			scenario{name: "operator-both", config: byBoth, operated: true},
 			scenario{name: "operator-any-size", config: withAnyValueSize(), operated: true},

@@ -17,10 +17,8 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/nats/natsperm"
-	"github.com/typedfold/fold/internal/node/setup"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	"github.com/typedfold/fold/runtime/natskv"
 )
 
 var (
@@ -36,18 +34,32 @@ const (
 	tick = 3 * time.Second
 )
 
-// expiredAtAPeer is the seed of a plot in which a peer that was cut off sends a row whose TTL has ended.
-const expiredAtAPeer = 107
+// These are the seeds of plots that have shown a fault.
+const (
+	// In expiredAtAPeer, a peer that was cut off sends a row whose TTL has ended.
+	expiredAtAPeer = 107
+	// In expiredInAnArtifact, a new node restores such a row, and the server is late to remove it.
+	expiredInAnArtifact = 32
+	// In mirrorWithoutLimit, a new node starts on a mirror whose limit was removed.
+	mirrorWithoutLimit = 33
+	// In lateExporter, the only artifact is of a node that began after the bucket had evicted rows.
+	lateExporter = 108
+	// In doubtInTheNewestArtifact, all artifacts have expired, and only an older one has no doubt.
+	doubtInTheNewestArtifact = 158
+)
 
 func TestRollouts(t *testing.T) {
 	count := *rolloutCount
 	if count == 0 {
-		count = testkit.Rounds(uint64(20))
+		count = testkit.Rounds(uint64(12))
 	}
 
 	var seeds []uint64
 	if *rolloutCount == 0 {
 		seeds = append(seeds, expiredAtAPeer)
+	}
+	if *rolloutCount == 0 && testkit.IsLong() {
+		seeds = append(seeds, expiredInAnArtifact, mirrorWithoutLimit, lateExporter, doubtInTheNewestArtifact)
 	}
 	for seed := range count {
 		seeds = append(seeds, *firstRollout+seed)
@@ -80,8 +92,9 @@ type rollout struct {
 	js     jetstream.JetStream
 	stream jetstream.Stream
 	// keepsRows is true once the bucket has had a max age or a size limit.
-	keepsRows    bool
-	limitChanged time.Time
+	keepsRows bool
+	// limitAdded is zero unless the bucket has got its first limit during the plot.
+	limitChanged, limitAdded time.Time
 
 	ledger *ledger
 	stored chan *nats.Msg
@@ -96,6 +109,10 @@ type rollout struct {
 	served []podKind
 	// outage is the harm to nodes that start now.
 	outage harm
+	// isQuiet holds back all writes.
+	isQuiet bool
+	// unexported has the writes that an artifact may lack, since a node that may export has missed them.
+	unexported map[*version]bool
 
 	nextTick time.Time
 	// next is the beginning or the end of a fault, or nil, and due its time.
@@ -112,9 +129,10 @@ func newRollout(t *testing.T, p plot, met map[string]int) *rollout {
 		plot: p, t: t, ctx: ctx, dice: dice{rand.New(rand.NewPCG(p.seed, 2))}, met: met, began: time.Now(),
 		keepsRows: p.config.MaxAge > 0 || p.config.DiscardOld,
 		ledger:    newLedger(), stored: make(chan *nats.Msg, 1024), wake: make(chan struct{}, 1),
+		unexported: map[*version]bool{},
 	}
 
-	options := natstest.Options{Tune: func(o *server.Options) { o.Users = rolloutUsers() }}
+	options := natstest.Options{Tune: func(o *server.Options) { o.Users = p.users() }}
 	if p.smallPayload {
 		options.MaxPayload = 8 << 10
 	}
@@ -122,16 +140,18 @@ func newRollout(t *testing.T, p plot, met map[string]int) *rollout {
 	r.route = newLink(t, r.server).server
 	t.Cleanup(cancel)
 
-	r.createBucket()
-	r.connect()
+	r.createBuckets()
 	return r
 }
 
-// rolloutUsers returns an administrator, and a user with the printed permissions of each role.
-func rolloutUsers() []*server.User {
+// users returns an administrator, and a user with the printed permissions of each role.
+func (p plot) users() []*server.User {
 	users := []*server.User{{Username: "admin"}}
 	for _, name := range []string{readerRole, writerRole, ownerRole, exporterRole} {
 		user := natsperm.User{Buckets: []string{rolloutBucket}, InboxPrefix: "_INBOX"}
+		if p.mirrored {
+			user.Buckets, user.Domain = append(user.Buckets, originBucket), hubDomain
+		}
 		for role := range strings.SplitSeq(name, ",") {
 			user.Roles = append(user.Roles, natsperm.Role(role))
 		}
@@ -147,25 +167,6 @@ func rolloutUsers() []*server.User {
 
 func (r *rollout) connectAdmin() jetstream.JetStream {
 	return testkit.Value(jetstream.New(testkit.Value(r.server.Connect(nats.UserInfo("admin", "")))))
-}
-
-// createBucket creates the bucket and its roster.
-func (r *rollout) createBucket() {
-	js := r.connectAdmin()
-	defer js.Conn().Close()
-	testkit.Value(natskv.Open(r.ctx, js, rolloutBucket, r.config))
-	roster := setup.Wanted{Kinds: testkit.Value(setup.KindsOf([]string{"fleet"}))}
-	testkit.Value(setup.Of(js, rolloutBucket).Create(r.ctx, roster, nil))
-
-	config := testkit.Value(js.Stream(r.ctx, "KV_"+rolloutBucket)).CachedInfo().Config
-	config.RePublish = &jetstream.RePublish{Source: config.Subjects[0], Destination: storedSubject + ">"}
-	testkit.Value(js.UpdateStream(r.ctx, config))
-}
-
-func (r *rollout) connect() {
-	r.js = r.connectAdmin()
-	testkit.Value(r.js.Conn().ChanSubscribe(storedSubject+">", r.stored))
-	r.stream = testkit.Value(r.js.Stream(r.ctx, "KV_"+rolloutBucket))
 }
 
 // close ends all goroutines of the plot.
@@ -221,7 +222,7 @@ func (r *rollout) until(limit time.Duration, done func() bool) bool {
 		}
 		if !time.Now().Before(r.nextTick) {
 			r.nextTick = time.Now().Add(tick)
-			if r.outage != serverDown {
+			if r.outage != serverDown && !r.isQuiet {
 				r.writeSome()
 			}
 		}

@@ -46,6 +46,7 @@ func (r *rollout) strike(f fault, old []*pod) {
 func (r *rollout) hurt(p *pod, h harm) {
 	r.note("%s is %s", p.name, h)
 	p.harm = h
+	p.openGap()
 	for _, versions := range r.ledger.versions {
 		for _, v := range versions {
 			if mayBeInFlight := time.Since(v.written) < time.Second; mayBeInFlight {
@@ -72,28 +73,35 @@ func (r *rollout) endFault() {
 	r.note("the fault ends")
 	if r.outage == serverDown {
 		testkit.Must(r.t, r.server.Restart())
-		r.connect()
+		r.js = r.connectAdmin()
+		r.join()
+		r.awaitMirror()
 	}
 	r.outage = unharmed
 	r.look()
 
 	for _, p := range slices.Clone(r.pods) {
-		was := p.harm
-		if was == unharmed {
-			continue
-		}
-		p.harm, p.mended, p.steadyFrom = unharmed, time.Now(), time.Now().Add(recoveryTime)
-
-		switch {
-		case was != killed:
-			p.process.wire.open(p.latency)
-			r.probe(p)
-		case p.inMemory:
-			r.remove(p)
-			r.addPod(p.podKind)
-		default:
-			r.launch(p)
-		}
+		r.mend(p)
 	}
 	synctest.Wait()
+}
+
+// mend ends the harm to a node, if it has one.
+func (r *rollout) mend(p *pod) {
+	was := p.harm
+	if was == unharmed {
+		return
+	}
+	p.harm, p.mended, p.steadyFrom, p.owes = unharmed, time.Now(), time.Now().Add(recoveryTime), r.ledger.last
+
+	switch {
+	case was != killed:
+		p.process.wire.open(p.latency)
+		r.probe(p)
+	case p.inMemory:
+		r.remove(p)
+		r.addPod(p.podKind)
+	default:
+		r.launch(p)
+	}
 }

@@ -1,6 +1,7 @@
 package eviction
 
 import (
+	"maps"
 	"slices"
 	"testing/synctest"
 	"time"
@@ -50,6 +51,7 @@ func (r *rollout) look() {
 
 	for _, p := range r.pods {
 		if p.isReady {
+			r.closeGap(p)
 			r.judgeRows(p)
 			r.noteMarkers(p)
 		}
@@ -72,6 +74,7 @@ func (r *rollout) observe(p *pod) {
 
 	before := p.rows
 	p.status, p.rows = run.node.Status(), run.read(r.ctx)
+	p.unconfirmed = run.readUnconfirmed(r.ctx)
 	p.isReady = foldhttp.StaleOK(p.status) == nil
 	for key, stamp := range before {
 		if p.rows[key] == stamp {
@@ -107,10 +110,19 @@ func (r *rollout) isOffered(p *pod, v *version, since time.Time) bool {
 	return slices.ContainsFunc(r.suppliers(p, areaOf(v.key), since), has)
 }
 
-// inherit gives a node that asks for rows the excuses of each peer that may answer, for the writes before its start.
+// inherit gives a node that asks for rows the excuses of each peer that may answer, and of each exporter, for the
+// writes before its start.
 func (r *rollout) inherit(p *pod) {
+	if r.usesArtifacts(p) && p.maySupply() && !p.isNew() {
+		maps.Copy(r.unexported, p.blind)
+	}
 	if !p.isNew() && !p.doubts() {
 		return
+	}
+	for v := range r.unexported {
+		if v.revision <= p.base {
+			p.blind[v] = true
+		}
 	}
 	for _, peer := range r.pods {
 		if peer == p || !peer.maySupply() || peer.isNew() {
@@ -125,7 +137,8 @@ func (r *rollout) inherit(p *pod) {
 }
 
 // admit notes that a store is ready for the first time. It is excused for the evicted rows that it could not know of:
-// there need not have been a marker, and no peer was sure to answer.
+// there need not have been a marker, and no peer was sure to answer. An artifact ends the wait for a marker too, so it
+// excuses the writes after it.
 func (r *rollout) admit(p *pod) {
 	p.firstReady = time.Now()
 	r.met["new stores that became ready"]++
@@ -133,10 +146,16 @@ func (r *rollout) admit(p *pod) {
 		r.met["of those, after a marker"]++
 	}
 	r.served = append(r.served, p.podKind)
+	newest, isKnown := r.newestArtifact(p)
+	mayHaveRestored := newest != 0 || !isKnown
+	if p.artifact != 0 {
+		r.met["of those, after an artifact"]++
+	}
 
 	for _, key := range r.ledger.keys {
 		for _, v := range r.ledger.since(key, p.base) {
-			couldKnow := slices.Contains(p.awaits, areaOf(key)) || (p.mended.IsZero() && r.isOffered(p, v, p.began))
+			hadToWait := slices.Contains(p.awaits, areaOf(key)) && !mayHaveRestored
+			couldKnow := hadToWait || v.revision <= p.artifact || (p.mended.IsZero() && r.isOffered(p, v, p.began))
 			if v.evicted.IsZero() || couldKnow {
 				continue
 			}
@@ -191,20 +210,26 @@ func (r *rollout) judgeRows(p *pod) {
 	p.isWrong = !isRight
 	if isRight && isSteady && !p.doubts() {
 		clear(p.blind)
+		p.gaps = nil
 	}
 }
 
 // judgeWrongRow takes the versions of a key that the node might have served, and does not.
 func (r *rollout) judgeWrongRow(p *pod, wanted []*version) {
 	key := wanted[0].key
+	hadTimeToMark := !p.hasOpenGap() && time.Since(p.caughtUp) > pollTime
 	var reason string
 	switch {
 	case !p.doubts():
 		reason = "it reports no doubt"
 	case !slices.ContainsFunc(wanted, func(v *version) bool { return p.blind[v] }):
 		reason = "it reports a doubt, but neither it nor a peer has missed that write, so it had to get the row or wait"
+	case p.rows[key] != "" && hadTimeToMark && !slices.Contains(p.unconfirmed, key):
+		reason = "it reports a doubt, but not of that row"
 	case r.mustBeHealed(p, areaOf(key)):
-		reason = "a peer that has missed nothing has been reachable for " + fillTime.String()
+		reason = "each write has reached it or a peer that has been reachable for " + fillTime.String()
+	case r.mustGet(p, wanted[len(wanted)-1]):
+		reason = "a peer that has received the key's last write has been reachable for " + fillTime.String()
 	default:
 		r.met["looks at a wrong row that its node reports"]++
 		return
@@ -212,12 +237,29 @@ func (r *rollout) judgeWrongRow(p *pod, wanted []*version) {
 	r.fail("%s is ready and has %s at %s, want %v: %s", p.name, describe(p.rows[key]), key, wanted[0], reason)
 }
 
-// mustBeHealed reports whether a node has long been able to get an area's rows from a peer that has missed nothing.
+// couldAsk reports whether a node has been able to ask its peers since that time.
+func (r *rollout) couldAsk(p *pod, since time.Time) bool {
+	return r.keepsRows && p.harm == unharmed && p.mended.Before(since) && p.firstReady.Before(since)
+}
+
+// canHeal reports whether each write of an area has reached a node, or a peer that has been well since that time.
+func (r *rollout) canHeal(p *pod, area string, since time.Time) bool {
+	peers := r.suppliers(p, area, since)
+	isWhole := func(peer *pod) bool { return peer.lastDoubt.Before(since) && !peer.doubts() }
+	return slices.ContainsFunc(peers, isWhole) || (len(peers) > 0 && r.sawAll(append(peers, p)))
+}
+
+// mustBeHealed reports whether a node has long been able to get all that it has missed of an area.
 func (r *rollout) mustBeHealed(p *pod, area string) bool {
+	return r.couldAsk(p, ago(fillTime)) && r.canHeal(p, area, ago(fillTime))
+}
+
+// mustGet reports whether a node has long been able to get one write from a peer, whatever else both have missed.
+func (r *rollout) mustGet(p *pod, v *version) bool {
 	since := ago(fillTime)
-	isWhole := func(peer *pod) bool { return peer.lastDoubt.Before(since) }
-	isReachable := p.harm == unharmed && p.mended.Before(since) && p.firstReady.Before(since)
-	return r.keepsRows && isReachable && slices.ContainsFunc(r.suppliers(p, area, since), isWhole)
+	hasReceived := func(peer *pod) bool { return !peer.mayHaveMissed(v.revision) && peer.rows[v.key] == v.stamp }
+	return r.couldAsk(p, since) && v.written.Before(since) &&
+		slices.ContainsFunc(r.suppliers(p, areaOf(v.key), since), hasReceived)
 }
 
 // mustStart reports whether a new store can get all its rows, from peers that have been well since that time.
@@ -261,7 +303,7 @@ func (r *rollout) judgeProgress(p *pod) {
 	}
 	staysDoubtful := func(area string) bool { return !r.mustBeHealed(p, area) }
 	if p.status.Unconfirmed > 0 && !slices.ContainsFunc(p.areas, staysDoubtful) {
-		r.fail("%s has %d unconfirmed rows after %v beside peers that have missed nothing, want none",
+		r.fail("%s has %d unconfirmed rows after %v beside peers that have what it has missed, want none",
 			p.name, p.status.Unconfirmed, fillTime)
 	}
 }
@@ -294,6 +336,8 @@ func (r *rollout) judgeWrite(v *version) {
 			r.met["conditional writes of an evicted row"]++
 		}
 	case v.written.Sub(on.began) > turnover/2: // a rival's write may have come and gone while a wire held this one
+	case on.stamp == "" && on.began.Sub(r.limitAdded) < pollTime:
+		r.met["writes that took a row for absent before their node knew of a limit"]++
 	case on.stamp == "" && p.blind[replaced] && !couldAsk:
 		r.note("%s takes %s for absent, since it has missed %v", p.name, v.key, replaced)
 		r.met["writes that took an unknowable row for absent"]++

@@ -22,7 +22,8 @@ type ledger struct {
 	keys []string
 	// versions has each key's writes, oldest first.
 	versions map[string][]*version
-	last     uint64
+	// last is the bucket's last revision, and evictedUpTo the one before its first.
+	last, evictedUpTo uint64
 }
 
 // version is a state of a key.
@@ -111,6 +112,7 @@ func (l *ledger) record(m *nats.Msg) *version {
 
 // noteEvictions takes the bucket's first revision.
 func (l *ledger) noteEvictions(first uint64) {
+	l.evictedUpTo = max(first, 1) - 1
 	for _, key := range l.keys {
 		v := l.latest(key)
 		isGone := v.revision > 0 && v.revision < first

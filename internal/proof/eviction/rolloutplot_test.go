@@ -15,6 +15,8 @@ const (
 	turnover = time.Minute
 	// longFault is so long that the bucket evicts much of what is written meanwhile.
 	longFault = 2*turnover + 10*time.Second
+	// turnsFault is long enough for it to evict the first writes.
+	turnsFault = turnover + turnover/2
 
 	rolloutBytes = 64 << 10
 	rolloutValue = 4 << 10
@@ -112,6 +114,7 @@ const (
 	scaleUp   move = "add nodes"
 	loseAll   move = "lose all nodes and their disks"
 	disturb   move = "a fault without a rollout"
+	takeTurns move = "the first node is away, and then all others"
 	linger    move = "let the bucket turn over"
 
 	addLimit    move = "add a max age"
@@ -144,12 +147,14 @@ type plot struct {
 	smallPayload bool
 	// audits makes the nodes audit every minute, so that a plot is long enough for it.
 	audits bool
-	steps  []plotStep
+	// artifacts gives the nodes on disk fold.Artifacts, and mirrored makes all follow a mirror of the bucket.
+	artifacts, mirrored bool
+	steps               []plotStep
 }
 
 func (p plot) String() string {
-	text := fmt.Sprintf("limit: %s, pace: %v, small payload: %t, frequent audits: %t",
-		p.limit, p.pace, p.smallPayload, p.audits)
+	text := fmt.Sprintf("limit: %s, pace: %v, small payload: %t, frequent audits: %t, artifacts: %t, mirror: %t",
+		p.limit, p.pace, p.smallPayload, p.audits, p.artifacts, p.mirrored)
 	for i, s := range p.steps {
 		text += fmt.Sprintf("\n%d. %v", i+1, s)
 	}
@@ -168,12 +173,18 @@ func drawPlot(seed uint64) plot {
 	d := dice{rand.New(rand.NewPCG(seed, 1))}
 	p := plot{seed: seed, pace: oneOf(d, 0.05, 0.4, 0.4, 0.8), smallPayload: d.oneIn(3), audits: d.oneIn(2)}
 	p.limit, p.config = d.limit()
+	// These have no common divisor, so any 30 seeds in a row have all combinations.
+	p.artifacts, p.mirrored = seed%2 == 0, seed%3 == 0
+	hasTurns := seed%5 == 1
 	add := func(m move, kinds []podKind, f fault) { p.steps = append(p.steps, plotStep{m, kinds, f}) }
 
 	if d.oneIn(10) { // no node ever has the first rows
 		add(linger, nil, fault{})
 	}
 	kinds := d.firstKinds()
+	if hasTurns {
+		kinds = d.suppliers()
+	}
 	add(scaleUp, kinds, fault{})
 	if !d.oneIn(8) {
 		add(linger, nil, fault{})
@@ -182,7 +193,12 @@ func drawPlot(seed uint64) plot {
 		add(addLimit, nil, fault{})
 	}
 
-	for range 2 {
+	rollouts := 2
+	if hasTurns {
+		add(takeTurns, nil, fault{})
+		rollouts--
+	}
+	for range rollouts {
 		switch d.IntN(8) {
 		case 0, 1, 2:
 			add(disturb, nil, d.absence())
@@ -250,6 +266,18 @@ func (d dice) firstKinds() []podKind {
 		return []podKind{d.kind(oneOf(d, itemAreas, allAreas))}
 	}
 	return []podKind{d.kind(oneOf(d, itemAreas, allAreas)), d.kind(d.areas())}
+}
+
+// suppliers draws nodes that can all send each other the rows of some area.
+func (d dice) suppliers() (kinds []podKind) {
+	for range oneOf(d, 2, 2, 3) {
+		k := d.kind(oneOf(d, itemAreas, itemAreas, allAreas, itemAreas[:2]))
+		if !k.maySupply() {
+			k.role = exporterRole
+		}
+		kinds = append(kinds, k)
+	}
+	return kinds
 }
 
 func (d dice) successors(old []podKind) (kinds []podKind) {

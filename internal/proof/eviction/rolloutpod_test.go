@@ -32,14 +32,19 @@ type pod struct {
 	// began is when the store's first process started, and base the bucket's last revision then.
 	began time.Time
 	base  uint64
-	// awaits has the areas that had a marker then.
-	awaits []string
+	// awaits has the areas that had a marker then, and artifact is the revision of the newest artifact, or 0.
+	awaits   []string
+	artifact uint64
 	// firstReady is zero while the store is new.
 	firstReady time.Time
 	// steadyFrom is when the node has had time to recover from its last fault, and mended when that fault ended.
 	steadyFrom, mended time.Time
 	// blind has the writes that the node has an excuse to have missed.
 	blind map[*version]bool
+	// gaps has what it may count as missed. The last one closes at caughtUp, once it has settled the revision owes.
+	gaps     []gap
+	owes     uint64
+	caughtUp time.Time
 	// unfilled means that the node became ready without rows that it could not know of.
 	unfilled bool
 	// lastDoubt is when the node last reported a doubt.
@@ -50,6 +55,8 @@ type pod struct {
 	isReady bool
 	isWrong bool
 	rows    map[string]string
+	// unconfirmed has the keys of the rows that it reports as such.
+	unconfirmed []string
 }
 
 // process is one run of a node.
@@ -110,8 +117,8 @@ func (p *pod) String() string {
 	}
 
 	s := p.status
-	return fmt.Sprintf("%s has %d rows at revision %d (ready: %t, unconfirmed rows: %d, pending audit: %q)",
-		text, len(p.rows), s.Settled, p.isReady, s.Unconfirmed, s.Owed)
+	return fmt.Sprintf("%s has %d rows at revision %d (ready: %t, unconfirmed rows: %d, pending audit: %q, gaps: %v)",
+		text, len(p.rows), s.Settled, p.isReady, s.Unconfirmed, s.Owed, p.gaps)
 }
 
 // addPod starts a node with a new store.
@@ -122,7 +129,9 @@ func (r *rollout) addPod(kind podKind) *pod {
 	p := &pod{
 		podKind: kind, name: name, dir: r.t.TempDir(), log: testkit.Logger(r.t, name),
 		began: time.Now(), base: r.ledger.last, steadyFrom: time.Now(), blind: map[*version]bool{},
+		gaps: []gap{{upTo: stillOpen}}, owes: r.ledger.last,
 	}
+	p.artifact, _ = r.newestArtifact(p)
 	for _, area := range allAreas {
 		if len(r.ledger.marked(area)) > 0 {
 			p.awaits = append(p.awaits, area)
@@ -186,6 +195,9 @@ func (r *rollout) options(p *pod) []fold.Option {
 	}
 	options := []fold.Option{fold.Join(p.name, nil), fold.Logger(p.log), nodetest.NoBallast, configure}
 
+	if r.usesArtifacts(p) {
+		options = append(options, fold.Artifacts())
+	}
 	if p.inMemory {
 		options = append(options, fold.InMemory())
 	}
@@ -197,6 +209,7 @@ func (r *rollout) options(p *pod) []fold.Option {
 
 // open runs the program that has the tables of the node's areas.
 func (run *process) open(ctx context.Context, nc *nats.Conn, p *pod, options []fold.Option) error {
+	options = append(options, fold.KeepEvictedRows())
 	if slices.Equal(p.areas, []string{leftArea}) {
 		db, err := fold.Open(ctx, nc, p.dir, pairsv1fold.Edge, options...)
 		if err == nil {
@@ -233,6 +246,15 @@ func (run *process) read(ctx context.Context) map[string]string {
 		}
 	}
 	return rows
+}
+
+// readUnconfirmed returns the keys of the rows that the process reports as unconfirmed.
+func (run *process) readUnconfirmed(ctx context.Context) (keys []string) {
+	for key, err := range run.node.Unconfirmed(ctx) {
+		testkit.Check(err)
+		keys = append(keys, key)
+	}
+	return keys
 }
 
 // halt ends a node's process, and does not wait for it.

@@ -7,7 +7,6 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold"
-	"github.com/typedfold/fold/internal/testkit"
 )
 
 // haltTime is how long a new store that may never get its rows is watched. It outlasts the timeouts of a request.
@@ -36,8 +35,11 @@ func (r *rollout) settle() {
 
 // mayStillHeal reports whether waiting can change the verdict on a node.
 func (r *rollout) mayStillHeal(p *pod) bool {
+	canHeal := func(area string) bool { return r.canHeal(p, area, time.Now().Add(recoveryTime)) }
 	isWhole := func(peer *pod) bool { return peer.maySupply() && !peer.doubts() }
-	return p.status.Ready() != nil || (p.doubts() && slices.ContainsFunc(r.pods, isWhole))
+	needsHealing := p.isWrong || p.status.Unconfirmed > 0
+	return p.status.Ready() != nil || (p.doubts() && slices.ContainsFunc(r.pods, isWhole)) ||
+		(needsHealing && slices.ContainsFunc(p.areas, canHeal))
 }
 
 func (r *rollout) take(s plotStep) {
@@ -52,9 +54,65 @@ func (r *rollout) take(s plotStep) {
 		if s.fault.victims == onePeer && !r.dice.oneIn(4) { // otherwise the next rollout begins beside its doubt
 			r.settle()
 		}
+	case takeTurns:
+		r.takeTurns()
 	default:
 		r.replace(s)
 	}
+}
+
+// takeTurns has the first node miss some evicted writes, and the other nodes later ones. They never run side by side in
+// between, so each has a doubt in the end, although some node has seen every write.
+func (r *rollout) takeTurns() {
+	if len(r.pods) < 2 {
+		return
+	}
+	first, others := r.pods[0], slices.Clone(r.pods[1:])
+	// The second turn undoes the first: it deletes the row that was put, and puts the one that was deleted.
+	change := func(put, deleted string) {
+		for _, area := range itemAreas {
+			r.put(area+put, nil)
+			r.delete(area + deleted)
+		}
+	}
+
+	r.sendAway(first)
+	change(coldIDs[0], coldIDs[1])
+	r.put(itemAreas[0]+coldIDs[2], nil)
+	r.delete(itemAreas[1] + coldIDs[2])
+	r.pass(turnsFault)
+
+	// Wide gaps would overlap in any write that comes during the change of turns.
+	r.isQuiet = r.hasWideGaps()
+	isBehind := func(p *pod) bool { return r.isQuiet && p.status.Settled < r.ledger.last }
+	r.until(pollTime, func() bool { return !slices.ContainsFunc(others, isBehind) })
+	for _, p := range others {
+		r.sendAway(p)
+	}
+	r.mend(first)
+	r.until(recoveryTime, func() bool { return !r.isQuiet || !first.hasOpenGap() })
+	r.isQuiet = false
+
+	change(coldIDs[1], coldIDs[0])
+	r.delete(itemAreas[2] + coldIDs[2])
+	r.pass(turnsFault)
+	r.endFault()
+	r.awaitStarts()
+	r.until(recoveryTime, func() bool { return !slices.ContainsFunc(r.pods, (*pod).hasOpenGap) })
+	if first.lastDoubt.After(first.mended) && r.sawAll(r.pods) {
+		r.met["fleets that had to heal after turns"]++
+	}
+	r.settle()
+}
+
+// sendAway begins an absence that the node's store outlasts.
+func (r *rollout) sendAway(p *pod) {
+	h := oneOf(r.dice, killed, paused, severed)
+	if h == killed && p.inMemory {
+		h = severed
+	}
+	r.look()
+	r.hurt(p, h)
 }
 
 // changeLimit first lets all nodes catch up, since one that is away can't tell what an earlier limit has evicted.
@@ -62,19 +120,23 @@ func (r *rollout) changeLimit(m move) {
 	isAway := func(p *pod) bool { return !p.steadySince(time.Now()) }
 	r.until(recoveryTime, func() bool { return !slices.ContainsFunc(r.pods, isAway) })
 
-	config := testkit.Value(r.stream.Info(r.ctx)).Config
-	switch m {
-	case addLimit:
-		config.MaxAge, r.keepsRows = turnover, true
-		config.Duplicates = min(config.Duplicates, turnover)
-	case raiseLimit:
-		config.MaxAge *= 3
-		config.MaxBytes = max(3*config.MaxBytes, -1)
-	case removeLimit:
-		config.MaxAge, config.MaxBytes, config.Discard = 0, -1, jetstream.DiscardNew
-		r.config.DiscardOld = false
+	change := func(config *jetstream.StreamConfig) {
+		switch m {
+		case addLimit:
+			config.MaxAge, r.keepsRows, r.limitAdded = turnover, true, time.Now()
+			config.Duplicates = min(config.Duplicates, turnover)
+		case raiseLimit:
+			config.MaxAge *= 3
+			config.MaxBytes = max(3*config.MaxBytes, -1)
+		case removeLimit:
+			config.MaxAge, config.MaxBytes, config.Discard = 0, -1, jetstream.DiscardNew
+			r.config.DiscardOld = false
+		}
 	}
-	testkit.Value(r.js.UpdateStream(r.ctx, config))
+	r.configure(r.origin(), change)
+	if r.mirrored {
+		r.configure(rolloutBucket, change)
+	}
 	r.limitChanged = time.Now()
 	r.pass(oneOf(r.dice, time.Second, pollTime+tick))
 }

@@ -30,7 +30,7 @@ func (r *rollout) newStamp() string { return fmt.Sprint("v", r.stamps.Add(1)) }
 
 // publish writes as a program without a fold does. Only a stopped server keeps it from writing.
 func (r *rollout) publish(key, value string, header nats.Header) {
-	m := &nats.Msg{Subject: "$KV." + rolloutBucket + "." + key, Data: []byte(value), Header: header}
+	m := &nats.Msg{Subject: "$KV." + r.origin() + "." + key, Data: []byte(value), Header: header}
 	_, err := r.js.PublishMsg(r.ctx, m)
 	testkit.Must(r.t, err)
 }
@@ -42,6 +42,8 @@ func (r *rollout) put(key string, header nats.Header) {
 	}
 	r.publish(key, value, header)
 }
+
+func (r *rollout) delete(key string) { r.publish(key, "", nats.Header{"KV-Operation": {"DEL"}}) }
 
 func (r *rollout) writeFirstRows() {
 	for _, area := range allAreas {
@@ -74,7 +76,7 @@ func (r *rollout) writeSome() {
 	switch {
 	case !happens():
 	case d.oneIn(3):
-		r.publish(key, "", nats.Header{"KV-Operation": {"DEL"}})
+		r.delete(key)
 	default:
 		r.put(key, nil)
 	}
@@ -91,6 +93,10 @@ func (r *rollout) writeSome() {
 // probe tries to create evicted rows through a node that has just started or come back. It prefers those that the node
 // lacks. A create that is refused leaves the row evicted.
 func (r *rollout) probe(p *pod) {
+	if r.isQuiet {
+		return
+	}
+
 	var lacked, served []string
 	for _, key := range r.ledger.keys {
 		switch v := r.ledger.latest(key); {

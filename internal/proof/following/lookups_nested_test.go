@@ -18,7 +18,7 @@ import (
 	nestedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/nested/v1"
 	nf "github.com/typedfold/fold/internal/testkit/foldtest/gen/nested/v1/nestedv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 )
 
 // TestLookupsThroughListsEqualAScan is TestLookupsEqualAScan for indexes that go through a repeated message or a map.

@@ -15,7 +15,7 @@ import (
 	lookedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/looked/v1"
 	lf "github.com/typedfold/fold/internal/testkit/foldtest/gen/looked/v1/lookedv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 )
 
 // listing is a read that has pages, and the model's idea of it.

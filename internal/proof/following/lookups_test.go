@@ -22,7 +22,7 @@ import (
 	lookedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/looked/v1"
 	lf "github.com/typedfold/fold/internal/testkit/foldtest/gen/looked/v1/lookedv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 )
 
 // TestLookupsEqualAScan compares each kind of lookup and each way to page with a scan of a map. Each seed takes all steps, in its own

@@ -22,7 +22,7 @@ import (
 	natural "github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
 	spelledv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/spelled/v1"
 	spelled "github.com/typedfold/fold/internal/testkit/foldtest/gen/spelled/v1/spelledv1fold"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 )
 
 // tailTable is a table whose key ends in a tail.

@@ -1,20 +1,14 @@
 package following
 
 import (
-	"context"
 	"errors"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
-	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
-	"github.com/typedfold/fold/runtime/repair"
 )
 
 // missWrites starts a node with the routes a, b and c, and stops it. Then a is deleted, c is rewritten, d comes, and all ages out.
@@ -47,74 +41,18 @@ func TestKeptRowsStopWithoutRepairContinue(t *testing.T) {
 	})
 }
 
-func TestALaterArtifactSettlesUnconfirmedRows(t *testing.T) {
+func TestOnlyARestoreTakesTheRowsOfALaterArtifact(t *testing.T) {
 	rig.WithExpiring(t, 1, rig.ByAge, func(e *rig.Expiring) {
 		o := runtime.RepairOptions{Mode: runtime.RepairContinue, Source: e.Source()}
 		healthy := e.Node(e.TempDir(), "Route", runtime.RepairOptions{})
 		n := e.Node(missWrites(e, o), "Route", o)
-		n.WantRoutes("a b c", "a b")
-		e.Routes("late")
-		n.Export("doubtful")
-		e.Pass(time.Minute)
-		n.WantRoutes("a b c late", "a b")
-		testkit.Must(e, os.RemoveAll(filepath.Join(e.Artifacts, "doubtful")))
 		healthy.Export("healthy")
-		e.Bucket.Remove("route.t.late") // after the artifact, which must not bring it back
-		e.Pass(time.Minute)
+		e.Pass(10 * time.Second)
+		n.WantRoutes("a b c", "a b")
+
+		n = e.Node(e.TempDir(), "Route", o)
 		n.WantRoutes("b c d", "")
 		n.WantPending("")
-	})
-}
-
-// slowSource needs an hour for each download.
-type slowSource struct{ repair.Source }
-
-func (s slowSource) Fetch(ctx context.Context, m repair.Manifest) (repair.Artifact, error) {
-	time.Sleep(time.Hour)
-	return s.Source.Fetch(ctx, m)
-}
-
-func TestASlowDownloadDoesNotPutOffTheNextAudit(t *testing.T) {
-	rig.WithExpiring(t, 1, rig.ByAge, func(e *rig.Expiring) {
-		o := runtime.RepairOptions{Mode: runtime.RepairContinue, Source: slowSource{e.Source()}, Scratch: e.TempDir()}
-		healthy := e.Node(e.TempDir(), "Route", runtime.RepairOptions{})
-		n := e.Node(missWrites(e, o), "Route Session", o)
-		healthy.Export("healthy")
-		e.Pass(time.Hour + time.Minute)
-		n.WantRoutes("b c d", "")
-
-		e.Bucket.SetLimits(kvtest.Limits{Evicts: true})
-		e.Session(1, "ann", 0)
-		e.Session(2, "bob", 0)
-		e.Pass(time.Minute)
-		e.Bucket.RemoveMessage(e.Bucket.Bounds().Last)
-		n.WantUsers("ann bob")
-		e.Pass(3 * repair.DefaultAuditEvery)
-		n.WantUsers("ann")
-	})
-}
-
-// overwriteUnseen writes a key twice before any watch delivers it.
-func overwriteUnseen(e *rig.Expiring, domain string) {
-	synctest.Wait()
-	e.Bucket.Inject(kvtest.Fault{At: kvtest.PointNext, Times: 2, Delay: time.Second})
-	e.Routes("wake")
-	synctest.Wait()
-	e.Routes(domain, domain)
-}
-
-func TestOrdinaryGapsDoNotHoldUpSettling(t *testing.T) {
-	rig.WithExpiring(t, 1, rig.ByAge, func(e *rig.Expiring) {
-		o := runtime.RepairOptions{Mode: runtime.RepairContinue, Source: e.Source()}
-		healthy := e.Node(e.TempDir(), "Route", runtime.RepairOptions{})
-		n := e.Node(missWrites(e, o), "Route", o)
-		overwriteUnseen(e, "hot")
-		e.Pass(2 * time.Second)
-		healthy.Export("healthy")
-		overwriteUnseen(e, "hot")
-		e.Pass(time.Minute)
-		n.WantRoutes("b c d hot wake", "")
-		n.WantPending("markers") // a purge in such a gap can't be ruled out
 	})
 }
 
@@ -161,8 +99,6 @@ func TestAHealthyArtifactIsPreferred(t *testing.T) {
 		e.Pass(40 * time.Second)
 		healthy.Export("good") // at the same cursor
 		e.Node(e.TempDir(), "Route", runtime.RepairOptions{Source: e.Source()}).WantRoutes("b c d", "")
-		e.Pass(40 * time.Second)
-		n.WantRoutes("b c d", "")
 	})
 }
 

@@ -19,8 +19,8 @@ import (
 
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/internal/nats/natsperm"
-	"github.com/typedfold/fold/internal/node/heal"
 	"github.com/typedfold/fold/internal/node/natsstore"
+	"github.com/typedfold/fold/internal/node/permit"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
@@ -63,7 +63,7 @@ func twoAccounts(t *testing.T, roles string) string {
 
 // guard sends requests whose responses go to the subjects of the streams that decide a node's rows.
 type guard struct {
-	*peers
+	*exporters
 	nc     *nats.Conn
 	prefix string // of the API
 	allow  []string
@@ -81,7 +81,7 @@ var (
 )
 
 func newGuard(t *testing.T, url, user, roles, prefix string) *guard {
-	g := &guard{peers: newPeers(t, url, nats.UserInfo("admin", "p")), prefix: prefix}
+	g := &guard{exporters: newExporters(t, url, nats.UserInfo("admin", "p")), prefix: prefix}
 	g.nc = g.connect(nats.UserInfo(user, "p"), nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) {
 		if _, target, ok := strings.Cut(err.Error(), "with Reply of "); ok {
 			g.refused.Store(strings.Trim(target, `"`), true)
@@ -95,7 +95,7 @@ func newGuard(t *testing.T, url, user, roles, prefix string) *guard {
 	g.put(0, 1)
 	info, err := g.bucket.Info(testkit.Context(t))
 	testkit.Must(t, err)
-	testkit.Must(t, heal.PermitFor(info).Write(testkit.Context(t), g.js, "test"))
+	testkit.Must(t, permit.For(info).Write(testkit.Context(t), g.js, "test"))
 	testkit.Must(t, objectstest.CreateInNATS(testkit.Context(t), g.js, "test-artifacts", "test"))
 	testkit.Must(t, g.store.Put(testkit.Context(t), "a", strings.NewReader(strings.Repeat("x", 1<<17))))
 	_, err = g.js.CreateKeyValue(testkit.Context(t), jetstream.KeyValueConfig{Bucket: "test-turns"})
@@ -321,7 +321,7 @@ func TestServersKeepASyncerFromChangingRowsWithoutRollups(t *testing.T) {
 	})
 }
 
-func (p *peers) allowRollups(allow bool) {
+func (p *exporters) allowRollups(allow bool) {
 	s, err := p.js.Stream(testkit.Context(p.T), "KV_test")
 	testkit.Must(p.T, err)
 	c := s.CachedInfo().Config
@@ -335,7 +335,7 @@ func TestServersRunTheRolesFromAnotherAccount(t *testing.T) {
 	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
 		t.Parallel()
 		servers := natstest.NewProcesses(t, v, 3, twoAccounts(t, "reader,syncer,node,observer,restorer")+"\nno_auth_user: admin")
-		p, ctx := &peers{T: t, url: servers.URL(), option: fold.Artifacts(), log: testkit.NewLog(t, "the nodes")}, testkit.Context(t)
+		p, ctx := &exporters{T: t, url: servers.URL(), option: fold.Artifacts(), log: testkit.NewLog(t, "the nodes")}, testkit.Context(t)
 		var err error
 		p.js, err = jetstream.New(p.connect())
 		testkit.Must(t, err)
@@ -385,7 +385,7 @@ func TestServersRunTheRolesFromAnotherAccount(t *testing.T) {
 }
 
 // auditsAPurge checks that a node removes a purged row of a new bucket that evicts nothing.
-func (p *peers) auditsAPurge(nc *nats.Conn, option fold.Option) {
+func (p *exporters) auditsAPurge(nc *nats.Conn, option fold.Option) {
 	ctx, dir := testkit.Context(p.T), p.TempDir()
 	err := p.js.DeleteKeyValue(ctx, "test")
 	testkit.Must(p.T, err)

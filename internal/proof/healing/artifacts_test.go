@@ -3,32 +3,36 @@ package healing
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"log/slog"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold"
+	"github.com/typedfold/fold/internal/nats/sidebucket"
 	"github.com/typedfold/fold/internal/node/natsstore"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/internal/testkit/nodetest"
+	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/artifact/objects/dir"
 	"github.com/typedfold/fold/runtime/artifact/transport"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
+	"github.com/typedfold/fold/runtime/store/pebblestore"
 )
 
-// peers is a bucket that discards old values, and the nodes that follow it with fold.Artifacts.
-type peers struct {
+// exporters is a bucket that discards old values, and the nodes that follow it with fold.Artifacts.
+type exporters struct {
 	*testing.T
 	url     string
 	js      jetstream.JetStream
@@ -41,8 +45,8 @@ type peers struct {
 
 const peerRows = 545
 
-func newPeers(t *testing.T, url string, login ...nats.Option) *peers {
-	p := &peers{T: t, url: url, option: fold.Artifacts(), log: testkit.NewLog(t, "the nodes")}
+func newExporters(t *testing.T, url string, login ...nats.Option) *exporters {
+	p := &exporters{T: t, url: url, option: fold.Artifacts(), log: testkit.NewLog(t, "the nodes")}
 	var err error
 	p.js, err = jetstream.New(p.connect(login...))
 	testkit.Must(t, err)
@@ -52,18 +56,18 @@ func newPeers(t *testing.T, url string, login ...nats.Option) *peers {
 	return p
 }
 
-func parallelPeers(t *testing.T) *peers {
+func parallelPeers(t *testing.T) *exporters {
 	t.Parallel()
-	return newPeers(t, natstest.New(t).URL())
+	return newExporters(t, natstest.New(t).URL())
 }
 
-func (p *peers) createBucket() {
+func (p *exporters) createBucket() {
 	var err error
 	p.bucket, err = natskv.Open(testkit.Context(p.T), p.js, "test", natskv.BucketConfig{MaxBytes: 1 << 20, DiscardOld: true})
 	testkit.Must(p.T, err)
 }
 
-func (p *peers) connect(login ...nats.Option) *nats.Conn {
+func (p *exporters) connect(login ...nats.Option) *nats.Conn {
 	nc, err := fold.Connect(testkit.Context(p.T), p.url, append([]nats.Option{nodetest.LogErrors(p.T)}, login...)...)
 	testkit.Must(p.T, err)
 	p.Cleanup(nc.Close)
@@ -71,15 +75,16 @@ func (p *peers) connect(login ...nats.Option) *nats.Conn {
 }
 
 // Write receives the nodes' logs.
-func (p *peers) Write(line []byte) (int, error) {
+func (p *exporters) Write(line []byte) (int, error) {
 	if strings.Contains(string(line), "artifact published") {
 		p.exports.Add(1)
 	}
 	return p.log.Write(line)
 }
 
-func (p *peers) open(nc *nats.Conn, dir string, opts ...fold.Option) (*nodetest.DB, error) {
+func (p *exporters) open(nc *nats.Conn, dir string, opts ...fold.Option) (*nodetest.DB, error) {
 	opts = append([]fold.Option{p.option, fold.Logger(slog.New(slog.NewTextHandler(p, nil)))}, opts...)
+	opts = append(opts, fold.KeepEvictedRows())
 	db, err := fold.Open(testkit.Context(p.T), nc, dir, naturalv1fold.Test, opts...)
 	if err == nil {
 		p.Cleanup(func() { testkit.Must(p.T, db.Close()) })
@@ -87,14 +92,14 @@ func (p *peers) open(nc *nats.Conn, dir string, opts ...fold.Option) (*nodetest.
 	return db, err
 }
 
-func (p *peers) node(dir string, opts ...fold.Option) *nodetest.DB {
+func (p *exporters) node(dir string, opts ...fold.Option) *nodetest.DB {
 	p.Helper()
 	db, err := p.open(p.connect(), dir, opts...)
 	testkit.Must(p.T, err)
 	return db
 }
 
-func (p *peers) put(from, to int) {
+func (p *exporters) put(from, to int) {
 	ctx, sites := testkit.Context(p.T), naturalv1fold.NewSiteWriter(p.bucket)
 	for i := from; i < to; i++ {
 		_, err := sites.Put(ctx, nodetest.Site(i))
@@ -103,7 +108,7 @@ func (p *peers) put(from, to int) {
 }
 
 // evict removes all values once the nodes have read them. On this bucket that is the same to them as an eviction.
-func (p *peers) evict(nodes ...*nodetest.DB) {
+func (p *exporters) evict(nodes ...*nodetest.DB) {
 	info, err := p.bucket.Info(testkit.Context(p.T))
 	testkit.Must(p.T, err)
 	for _, n := range nodes {
@@ -119,7 +124,7 @@ func (p *peers) evict(nodes ...*nodetest.DB) {
 }
 
 // newest waits for an artifact that ok accepts. It then ends the exporter's lease, as ten seconds would.
-func (p *peers) newest(ok func(transport.Generation) bool) (g transport.Generation) {
+func (p *exporters) newest(ok func(transport.Generation) bool) (g transport.Generation) {
 	p.Helper()
 	t, err := transport.New(transport.Options{Store: p.store, Key: "test"})
 	testkit.Must(p.T, err)
@@ -136,7 +141,7 @@ func (p *peers) newest(ok func(transport.Generation) bool) (g transport.Generati
 func whole(g transport.Generation) bool { return g.Manifest.Owed.Why&kv.AuditListing == 0 }
 
 // first returns a node with peerRows rows that the bucket has evicted. Its artifact has expired, and lacks the last row.
-func (p *peers) first(dir string) *nodetest.DB {
+func (p *exporters) first(dir string) *nodetest.DB {
 	p.put(0, peerRows-1)
 	db := p.node(dir)
 	p.newest(whole)
@@ -146,7 +151,46 @@ func (p *peers) first(dir string) *nodetest.DB {
 	return db
 }
 
-func (p *peers) wantRows(db *nodetest.DB, want, unconfirmed uint64) {
+// publish makes a node's store the newest artifact, as if a round had done so at a time.
+func (p *exporters) publish(db *nodetest.DB, created time.Time) transport.Generation {
+	ctx, folder := testkit.Context(p.T), p.TempDir()
+	testkit.Value(db.Export(ctx, filepath.Join(folder, "copy")))
+	data := filepath.Join(folder, "copy", artifact.DataName)
+	s := testkit.Value(pebblestore.Open(data, pebblestore.Options{BallastBytes: -1}))
+	m, err := artifact.Export(ctx, s, filepath.Join(folder, "dated"), artifact.ExportOptions{Created: created})
+	testkit.Must(p.T, errors.Join(err, s.Close()))
+
+	t := testkit.Value(transport.New(transport.Options{Store: p.store, Key: "test"}))
+	testkit.Value(t.Publish(ctx, filepath.Join(folder, "dated"), m, p.bucket.Info))
+	return p.newest(func(g transport.Generation) bool { return g.Name == transport.Name(m) })
+}
+
+// overdue leaves a stopped store as first does, but its artifact is so old that the next node replaces it at once.
+func (p *exporters) overdue(dir string) transport.Generation {
+	for _, kind := range []sidebucket.Kind{sidebucket.Turns, sidebucket.Manifests, sidebucket.Files} {
+		testkit.Value(p.sides().Ensure(testkit.Context(p.T), kind))
+	}
+	option := p.option
+	defer func() { p.option = option }()
+	p.option = nil
+
+	p.put(0, peerRows-1)
+	db := p.node(dir)
+	p.untilWell(db)
+	g := p.publish(db, time.Now().Add(-2*time.Hour))
+	p.put(peerRows-1, peerRows)
+	p.evict(db)
+	testkit.Must(p.T, db.Close())
+	return g
+}
+
+// replaced waits until a node has replaced an artifact.
+func (p *exporters) replaced(old transport.Generation) {
+	p.Helper()
+	p.newest(func(g transport.Generation) bool { return g.Name != old.Name })
+}
+
+func (p *exporters) wantRows(db *nodetest.DB, want, unconfirmed uint64) {
 	p.Helper()
 	got, err := db.Tables.Site.Count(testkit.Context(p.T), naturalv1fold.SiteAll())
 	if s := db.Status(); got != want || err != nil || s.Unconfirmed != unconfirmed {
@@ -167,7 +211,6 @@ func TestNewAndExpiredNodesGetTheirPeersRows(t *testing.T) {
 			first := p.first(t.TempDir())
 			second := p.node(away)
 			p.wantRows(second, peerRows, 0)
-			p.newest(whole)
 			p.wantRows(p.node(t.TempDir(), fold.Scope("site.t1.")), peerRows/2, 0)
 
 			testkit.Must(t, second.Close())
@@ -227,25 +270,15 @@ func TestIncompleteArtifactCostsNoRows(t *testing.T) {
 		t.Fatalf("the node has restored no artifact: %+v", expired.Status().Repair)
 	}
 
-	// From now on the healthy node exports, whoever is asked.
+	// The healthy node replaces the artifact that has a doubt.
 	old = p.node(healthy)
 	p.newest(whole)
 	p.put(peerRows+2, peerRows+3)
 	p.evict(old, empty, expired)
 	p.wantRows(p.node(t.TempDir()), peerRows+3, 0)
-	g := p.newest(whole)
-	p.put(peerRows+3, peerRows+4)
-	p.evict(old, empty, expired)
-	for _, group := range []any{peerRows + 2, "any"} { // the incomplete nodes leave their group once they have settled
-		subject := fmt.Sprintf("_FOLD.test.export.test_%d_%v", g.Manifest.Log.CreatedUnixNano, group)
-		testkit.Must(t, p.js.Conn().PublishRequest(subject, "_FOLD.test.exporting.x", []byte(g.Name)))
-	}
-	if next := p.newest(func(next transport.Generation) bool { return next.Name != g.Name }); !whole(next) {
-		t.Fatalf("artifact %s, with the pending audit %v, has replaced a whole one", next.Name, next.Manifest.Owed)
-	}
 	testkit.Eventually(t, "the incomplete nodes have settled", func() bool { return !strings.Contains(empty.Status().Owed+expired.Status().Owed, "listing") })
-	p.wantRows(empty, peerRows+4, 0)
-	p.wantRows(expired, peerRows+4, 0)
+	p.wantRows(empty, peerRows+3, 0)
+	p.wantRows(expired, peerRows+3, 0)
 }
 
 // faulty is a store that calls a function before it reads.
@@ -269,9 +302,9 @@ func (f faulty) Get(ctx context.Context, key string) (io.ReadCloser, objects.Inf
 	return f.Store.Get(ctx, key)
 }
 
-func TestNewNodeWaitsForAFailingStoreAndADamagedArtifact(t *testing.T) {
+func TestALoneNewNodeWaitsForAFailingStore(t *testing.T) {
 	p := parallelPeers(t)
-	p.first(t.TempDir())
+	testkit.Must(t, p.first(t.TempDir()).Close())
 	var reads atomic.Int64
 	failing := faulty{Store: p.store, pointer: func() error {
 		if reads.Add(1) <= 2 {
@@ -279,41 +312,27 @@ func TestNewNodeWaitsForAFailingStoreAndADamagedArtifact(t *testing.T) {
 		}
 		return nil
 	}}
-	p.wantRows(p.node(t.TempDir(), fold.Artifacts(failing)), peerRows, 0)
+	p.wantRows(p.node(t.TempDir(), fold.Artifacts(failing)), peerRows-1, peerRows-1)
+}
 
+func TestANewNodeGetsPagesInsteadOfADamagedArtifactAndReplacesIt(t *testing.T) {
+	p := parallelPeers(t)
+	p.first(t.TempDir())
 	g := p.newest(whole)
 	testkit.Must(t, p.store.Put(testkit.Context(t), "test.payloads/"+g.Name+".tar", strings.NewReader("damaged")))
 	p.wantRows(p.node(t.TempDir()), peerRows, 0)
+	p.replaced(g)
 }
 
 func TestNodeWithArtifactsStartsWhileNATSIsDown(t *testing.T) {
 	t.Parallel()
 	s, dir := natstest.New(t), t.TempDir()
-	p := newPeers(t, s.URL())
+	p := newExporters(t, s.URL())
 	testkit.Must(t, p.first(dir).Close())
 	s.Stop()
 	p.wantRows(p.node(dir), peerRows, 0)
 	testkit.Must(t, s.Restart())
 	p.wantRows(p.node(t.TempDir()), peerRows, 0)
-}
-
-func TestRequestsChangeNoRows(t *testing.T) {
-	p := parallelPeers(t)
-	db := p.first(t.TempDir())
-	g, nc := p.newest(whole), p.js.Conn()
-	subject := fmt.Sprintf("_FOLD.test.export.test_%d_any", g.Manifest.Log.CreatedUnixNano)
-	replies, err := nc.SubscribeSync("_FOLD.test.exporting.x")
-	testkit.Must(t, err)
-	testkit.Must(t, nc.PublishRequest(subject, "$KV.test.site.t0."+nodetest.Site(0).GetHost(), nil))
-	testkit.Must(t, nc.PublishRequest(subject, replies.Subject, []byte("\x00 no artifact")))
-	m, err := replies.NextMsgWithContext(testkit.Context(t))
-	testkit.Must(t, err)
-	rev, err := db.Tables.Site.Put(testkit.Context(t), nodetest.Site(peerRows))
-	testkit.Must(t, err)
-	if rev.Seq() != peerRows+1 || len(m.Data) > 0 {
-		t.Fatalf("the next write has revision %v, and the reply is %q", rev, m.Data)
-	}
-	p.wantRows(db, peerRows+1, 0)
 }
 
 func TestArtifactsOptionRefusesBadInput(t *testing.T) {
@@ -329,11 +348,11 @@ func TestArtifactsOptionRefusesBadInput(t *testing.T) {
 	}
 }
 
-func TestNewNodeAsksAgainForAnArtifactWhoseObjectIsLost(t *testing.T) {
+func TestNewNodeGetsPagesIfTheArtifactsObjectIsLost(t *testing.T) {
 	t.Parallel()
-	for name, lose := range map[string]func(*peers, jetstream.Stream) error{
-		"purged": func(p *peers, s jetstream.Stream) error { return s.Purge(testkit.Context(p.T)) },
-		"deleted": func(p *peers, _ jetstream.Stream) error {
+	for name, lose := range map[string]func(*exporters, jetstream.Stream) error{
+		"purged": func(p *exporters, s jetstream.Stream) error { return s.Purge(testkit.Context(p.T)) },
+		"deleted": func(p *exporters, _ jetstream.Stream) error {
 			return p.js.DeleteObjectStore(testkit.Context(p.T), "test-artifacts")
 		},
 	} {

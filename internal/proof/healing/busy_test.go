@@ -23,7 +23,7 @@ import (
 // revision past each artifact before it is published.
 type overtaken struct {
 	objects.Store
-	p *peers
+	p *exporters
 	// exporter is closed once db is set.
 	exporter chan struct{}
 	db       *nodetest.DB
@@ -53,7 +53,7 @@ func (s *overtaken) beat(ctx context.Context) error {
 }
 
 // busy starts a node whose artifacts are all overtaken, and returns its store.
-func (p *peers) busy(opts ...fold.Option) *overtaken {
+func (p *exporters) busy(opts ...fold.Option) *overtaken {
 	files, err := dir.Open(p.TempDir(), dir.Options{})
 	testkit.Must(p.T, err)
 	s := &overtaken{Store: files, p: p, exporter: make(chan struct{})}
@@ -65,11 +65,12 @@ func (p *peers) busy(opts ...fold.Option) *overtaken {
 	for range 3 {
 		testkit.Must(p.T, s.beat(testkit.Context(p.T)))
 	}
+	testkit.Eventually(p.T, "an artifact is published", func() bool { return p.exports.Load() > 0 })
 	return s
 }
 
 // evictByAge makes a max age the bucket's only way to evict. With 0 it evicts nothing.
-func (p *peers) evictByAge(maxAge time.Duration) {
+func (p *exporters) evictByAge(maxAge time.Duration) {
 	stream, err := p.js.Stream(testkit.Context(p.T), "KV_test")
 	testkit.Must(p.T, err)
 
@@ -79,7 +80,7 @@ func (p *peers) evictByAge(maxAge time.Duration) {
 	testkit.Must(p.T, err)
 }
 
-func (p *peers) wantRestored(db *nodetest.DB, rows uint64) {
+func (p *exporters) wantRestored(db *nodetest.DB, rows uint64) {
 	p.Helper()
 	testkit.Must(p.T, db.WaitHydrated(testkit.Context(p.T)))
 	p.wantRows(db, rows, 0)
@@ -100,6 +101,8 @@ func TestNewNodeStartsFromAnArtifactWhileAnotherScopeIsBusy(t *testing.T) {
 	testkit.Long(t)
 	p, scope := parallelPeers(t), fold.Scope("site.t1.")
 	p.evictByAge(time.Hour)
+	p.put(0, 1)
+	p.put(0, 1) // a cursor has a time only once the log's first revision has moved
 	p.busy(scope)
 	p.wantRestored(p.node(t.TempDir(), scope), 0)
 }
@@ -133,35 +136,10 @@ func TestNodesNeedNoArtifactOfABusyBucketThatEvictsNothing(t *testing.T) {
 }
 
 // The bucket has no room for a largest value, so it may have been full after each artifact.
-func TestNewNodeWaitsWhileExportsExpireAndSaysWhy(t *testing.T) {
-	testkit.Long(t)
+func TestNewNodeStartsAlthoughEveryArtifactExpires(t *testing.T) {
 	p := parallelPeers(t)
 	p.busy()
-	p.newest(whole)
-
-	var db *nodetest.DB
-	nc, folder, opened := p.connect(), t.TempDir(), make(chan error, 1)
-	go func() {
-		var err error
-		db, err = p.open(nc, folder)
-		opened <- err
-	}()
-	testkit.Eventually(t, "the node reports the expired exports", func() bool {
-		return strings.Contains(p.log.String(), "still waiting for an artifact")
-	})
-	for _, want := range []string{
-		"waiting for a peer to export", "may have evicted values after it", "part=download", "raise its size limit",
-	} {
-		if log := p.log.String(); !strings.Contains(log, want) {
-			t.Errorf("got the log %q, want %q in it", log, want)
-		}
-	}
-	if len(opened) > 0 {
-		t.Fatalf("Open returned %v, want it to wait", <-opened)
-	}
-
-	p.put(1, 2) // as the hint says
-	testkit.Must(t, <-opened)
-	p.wantRestored(db, 2)
+	db := p.node(t.TempDir())
+	p.wantRows(db, 1, 0)
 	p.untilWell(db)
 }

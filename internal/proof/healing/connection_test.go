@@ -41,7 +41,8 @@ func (f *plainFleet) openOn(nc *nats.Conn) (nodes [2]*itemDB) {
 	for i := range nodes {
 		dir, log := f.TempDir(), nodetest.Log(f.T)
 		opening.Go(func() {
-			nodes[i] = testkit.Value(fold.Open(f.ctx, nc, dir, lifev1fold.Edge, log, nodetest.NoBallast, onVirtualTime))
+			nodes[i] = testkit.Value(fold.Open(f.ctx, nc, dir, lifev1fold.Edge,
+				log, fold.KeepEvictedRows(), nodetest.NoBallast, onVirtualTime))
 		})
 	}
 	opening.Wait()

@@ -8,6 +8,7 @@ import (
 	"os"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/internal/testkit"
@@ -58,6 +59,7 @@ func TestADamagedStoresArtifactIsDownloadedOnce(t *testing.T) {
 		testkit.Must(t, db.WaitApplied(ctx, written))
 	}
 	p.evict(db)
+	p.publish(db, time.Now())
 	testkit.Must(t, db.Close())
 	testkit.Must(t, os.CopyFS(peer, os.DirFS(dir)))
 	harm(t, dir, "MANIFEST-*", emptyFile)

@@ -18,7 +18,7 @@ import (
 )
 
 func (f *plainFleet) openEmptyWithin(limit time.Duration, nc *nats.Conn) (*itemDB, error) {
-	db, err := fold.Open(testkit.Within(f.T, limit), nc, f.TempDir(), lifev1fold.Edge,
+	db, err := fold.Open(testkit.Within(f.T, limit), nc, f.TempDir(), lifev1fold.Edge, fold.KeepEvictedRows(),
 		fold.AllowEmptyStart(), fold.Join("new", nil), nodetest.Log(f.T), nodetest.NoBallast, onVirtualTime)
 	if err == nil {
 		f.Cleanup(func() { testkit.Must(f.T, db.Close()) })

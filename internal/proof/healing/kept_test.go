@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"net"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -151,6 +150,12 @@ func errorOf[T any](_ T, err error) error { return err }
 
 // The nodes run in turns, so each misses evicted writes of the other.
 func TestNoRepairUndoesTheNodesOwnDelete(t *testing.T) {
+	t.Run("soon", func(t *testing.T) { runInTurns(t, 2*keptAge) })
+	t.Run("after an export by the node with a doubt", func(t *testing.T) { runInTurns(t, 10*time.Minute) })
+}
+
+// runInTurns starts the second node some time after each write that it misses.
+func runInTurns(t *testing.T, after time.Duration) {
 	withKeepers(t, fold.BucketConfig{MaxAge: keptAge}, func(t *testing.T, a, b *keeper) {
 		a.put("deleted")
 		a.put("kept")
@@ -160,24 +165,18 @@ func TestNoRepairUndoesTheNodesOwnDelete(t *testing.T) {
 		time.Sleep(2 * keptAge)
 		a.start()
 
-		// The second restore finds the audit that the first has left pending.
 		for _, missed := range []string{"first", "second"} {
 			time.Sleep(time.Minute)
 			a.put(missed)
-			time.Sleep(2 * keptAge)
+			time.Sleep(after)
 			b.start()
 			time.Sleep(2 * time.Minute)
 
 			b.wantOrigin("deleted", "")
 			b.wantOrigin("kept", "old")
 			b.wantOrigin(missed, "old")
-			if got := b.Status().Unconfirmed; got != 1 {
-				t.Errorf("%d rows are unconfirmed, want 1", got)
-			}
-
-			_, err := b.Tables.App.Mutate(b.ctx, appKey("kept"), extendOrigin)
-			if want := "`fold confirm " + b.dir + " --yes`"; !strings.Contains(fold.Hint(err), want) {
-				t.Errorf("got %v with the hint %q, want one with %s", err, fold.Hint(err), want)
+			if got := b.Status().Unconfirmed; got != 0 {
+				t.Errorf("%d rows are unconfirmed, want none, since one of the nodes has received each update", got)
 			}
 			testkit.Must(t, b.Close())
 		}

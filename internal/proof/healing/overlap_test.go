@@ -14,7 +14,7 @@ import (
 
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/client"
-	"github.com/typedfold/fold/internal/node/place"
+	"github.com/typedfold/fold/internal/node/storedir"
 	"github.com/typedfold/fold/internal/testkit"
 	naturalv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
@@ -23,7 +23,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/internal/testkit/nodetest"
 	"github.com/typedfold/fold/internal/testkit/novatest"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/fleet"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -70,7 +70,7 @@ func TestOverlapWithoutNATSKeepsRowsAndJournal(t *testing.T) {
 		if got, want := next.Cursor(), db.Cursor(); got != want {
 			t.Fatalf("the new process is at %v, the old one at %v", got, want)
 		}
-		if got, want := place.Find(testkit.Context(t), dir), next.Status().Store.Path; got != want {
+		if got, want := storedir.Find(testkit.Context(t), dir), next.Status().Store.Path; got != want {
 			t.Errorf("Find returns %s, want %s", got, want)
 		}
 		testkit.Must(t, db.Close())
@@ -200,7 +200,7 @@ func TestRestartAfterAnOverlapGetsTheNewestRows(t *testing.T) {
 					testkit.Must(t, os.Remove(file))
 				}
 			}
-			if found, _ := filepath.Rel(dir, place.Find(testkit.Context(t), dir)); c.stores[found] != fresh {
+			if found, _ := filepath.Rel(dir, storedir.Find(testkit.Context(t), dir)); c.stores[found] != fresh {
 				t.Errorf("Find returns %s", found)
 			}
 			nodetest.WantShop(t, nodetest.Open(t, s, dir), false)

@@ -20,7 +20,8 @@ import (
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/internal/follow/core"
 	"github.com/typedfold/fold/internal/follow/kept"
-	"github.com/typedfold/fold/internal/node/heal"
+	"github.com/typedfold/fold/internal/kv/bulk"
+	"github.com/typedfold/fold/internal/node/peers"
 	"github.com/typedfold/fold/internal/testkit"
 	lifev1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/life/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/life/v1/lifev1fold"
@@ -71,6 +72,7 @@ func onVirtualTime(c *fold.Config) {
 func openIn[T any](f *plainFleet, dir string, schema fold.Schema[T], opts ...fold.Option) *fold.DB[T] {
 	f.Helper()
 	opts = append(opts, nodetest.Log(f.T), nodetest.NoBallast, onVirtualTime)
+	opts = append(opts, fold.KeepEvictedRows())
 	db, err := fold.Open(f.ctx, f.connect(), dir, schema, opts...)
 	testkit.Must(f.T, err)
 	f.Cleanup(func() { testkit.Must(f.T, db.Close()) })
@@ -193,7 +195,7 @@ func TestPagesStayWithinAScope(t *testing.T) {
 		testkit.Must(f.T, first.Close())
 		time.Sleep(2 * time.Minute)
 		f.wantRows(f.open(f.TempDir(), ofA), 3)
-		f.wantRows(f.open(f.TempDir(), ofB), 0)
+		f.begin(f.TempDir(), ofB).wantWaiting("have kept rows")
 	})
 }
 
@@ -220,7 +222,7 @@ func TestAProgramWithOtherTablesPassesAllRowsOn(t *testing.T) {
 
 		log := testkit.Value(core.Follower(other.Fold).Log().Info(f.ctx))
 		q := &kept.Question{Old: kept.SurelyEvicted(log), Prefix: "item."}
-		answer, err := heal.AskNodes(f.js.Conn(), log, nil)(f.ctx, q)
+		answer, err := core.Follower(other.Fold).Log().(bulk.Bucket).Bulk().(kept.Nodes).Asker(log, nil)(f.ctx, q)
 		if len(answer.Rows) != 3 || err != nil {
 			f.Errorf("the node tells of %d items and %v, want 3", len(answer.Rows), err)
 		}
@@ -275,7 +277,7 @@ func TestServersPassRowsOnWithThePrintedRoles(t *testing.T) {
 	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
 		t.Parallel()
 		server := natstest.NewProcess(t, v, usersOfRoles(t, "owner", "writer", "reader"))
-		p := newPeers(t, server.URL(), nats.UserInfo("admin", "p"))
+		p := newExporters(t, server.URL(), nats.UserInfo("admin", "p"))
 		p.option = nil
 		node := func(user string) *nodetest.DB {
 			return testkit.Value(p.open(p.connect(nats.UserInfo(user, "p")), t.TempDir()))
@@ -307,6 +309,7 @@ func TestDeniedQuestionsReachNoErrorHandler(t *testing.T) {
 			nc := testkit.Value(s.Connect(nats.UserInfo("n", ""), nats.ErrorHandler(report)))
 			defer nc.Close()
 			options := []fold.Option{create, nodetest.Log(t), nodetest.NoBallast, onVirtualTime}
+			options = append(options, fold.KeepEvictedRows())
 			db := testkit.Value(fold.Open(ctx, nc, t.TempDir(), lifev1fold.Edge, options...))
 			defer func() { testkit.Must(t, db.Close()) }()
 			testkit.Value(db.Tables.Item.Put(ctx, &lifev1.Item{Group: "a", Id: fmt.Sprint(id)}))
@@ -320,7 +323,7 @@ func TestANodeInAnotherAccountGetsAndHoldsRows(t *testing.T) {
 	t.Parallel()
 	server := natstest.NewProcess(t, natstest.Newest, twoAccounts(t, "reader"))
 	admin := nats.UserInfo("admin", "p")
-	p := newPeers(t, server.URL(), admin)
+	p := newExporters(t, server.URL(), admin)
 	p.option = nil
 	p.put(0, peerRows)
 	first := testkit.Value(p.open(p.connect(admin), t.TempDir()))
@@ -333,7 +336,7 @@ func TestANodeInAnotherAccountGetsAndHoldsRows(t *testing.T) {
 	testkit.Must(t, first.Close())
 	testkit.Must(t, p.js.DeleteKeyValue(testkit.Context(t), "test"))
 	testkit.Eventually(t, "the node answers that it holds the rows", func() bool {
-		err := heal.CheckNoSurvivor(testkit.Context(t), p.js, "test", heal.Domains{}, 0)
-		return errors.As(err, new(*heal.HeldError))
+		err := peers.CheckNoSurvivor(testkit.Context(t), p.js, "test", peers.Domains{}, 0)
+		return errors.As(err, new(*peers.HeldError))
 	})
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold"
+	"github.com/typedfold/fold/internal/nats/sidebucket"
 	"github.com/typedfold/fold/internal/testkit"
 )
 
@@ -19,10 +20,18 @@ import (
 // beginLate evicts the rows of the first node after it has stopped, and writes the rows b.0 to b.2.
 func (f *plainFleet) beginLate(first *itemDB) {
 	testkit.Must(f.T, first.Close())
+	f.removeRoster()
 	f.age()
 	writer := f.open(f.TempDir())
 	f.put(writer, "b", 3, "")
 	testkit.Must(f.T, writer.Close())
+}
+
+// removeRoster removes the markers, as if the nodes had not been permitted to write any.
+func (f *plainFleet) removeRoster() {
+	if err := f.js.DeleteStream(f.ctx, sidebucket.Roster.Stream("edge")); !errors.Is(err, jetstream.ErrStreamNotFound) {
+		testkit.Must(f.T, err)
+	}
 }
 
 // addMirror returns the option for the nodes of a new mirror.
@@ -44,7 +53,7 @@ func (f *plainFleet) putImmortal(keys int) {
 	}
 }
 
-func TestARowThatALatePeerLacksStaysUnconfirmed(t *testing.T) {
+func TestALatePeerRemovesOnlyTheRowThatItSawDeleted(t *testing.T) {
 	withPlainFleet(t, "", func(f *plainFleet, first *itemDB) {
 		f.allowTTLs(keptAge)
 		f.beginLate(first)
@@ -55,9 +64,9 @@ func TestARowThatALatePeerLacksStaysUnconfirmed(t *testing.T) {
 
 		back := f.open(dir)
 		time.Sleep(time.Minute)
-		f.wantRows(back, 3)
-		if got := back.Status().Unconfirmed; got != 1 {
-			f.Errorf("the node has %d unconfirmed rows, want only the deleted one", got)
+		f.wantRows(back, 2)
+		if got := back.Status().Unconfirmed; got != 0 {
+			f.Errorf("the node has %d unconfirmed rows, want none", got)
 		}
 	})
 }

@@ -13,13 +13,13 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold"
-	"github.com/typedfold/fold/internal/node/heal"
+	"github.com/typedfold/fold/internal/node/peers"
 	"github.com/typedfold/fold/internal/testkit"
 	lifev1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/life/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/life/v1/lifev1fold"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/recipes/v1/recipesv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
@@ -37,7 +37,7 @@ func withBucket(t *testing.T, c fold.BucketConfig, test func(f *plainFleet, firs
 
 func (f *plainFleet) giveUp() {
 	log := testkit.Value(testkit.Value(natskv.Bind(f.ctx, f.js, "edge", natskv.BucketConfig{})).Info(f.ctx))
-	testkit.Must(f.T, testkit.Value(heal.ReadMarked(f.ctx, f.js, log)).GiveUp(f.ctx, log.Last))
+	testkit.Must(f.T, testkit.Value(peers.ReadMarked(f.ctx, f.js, log)).GiveUp(f.ctx, log.Last))
 }
 
 func (f *plainFleet) wantDoubt(db *itemDB, want bool) {
@@ -198,14 +198,5 @@ func TestAnotherServiceThatHasMissedADeletePassesNoDeletedRowOn(t *testing.T) {
 		time.Sleep(10 * time.Minute)
 		testkit.Must(f.T, keeper.Close())
 		f.begin(f.TempDir()).wantReleased(2)
-	})
-}
-
-func TestAServiceOfThePreviousReleaseThatListsNoRowEndsNoDoubt(t *testing.T) {
-	withPlainFleet(t, "", func(f *plainFleet, first *itemDB) {
-		testkit.Must(f.T, first.Close())
-		f.age()
-		f.runOldPeer(oldPeer{queue: "edge-other"})
-		f.wantDoubt(f.begin(f.TempDir()).wantReleased(0), true)
 	})
 }

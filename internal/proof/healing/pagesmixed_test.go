@@ -1,27 +1,22 @@
 package healing
 
 import (
-	"encoding/json"
 	"errors"
-	"fmt"
 	"slices"
-	"strings"
 	"testing"
 	"time"
-
-	"github.com/nats-io/nats.go"
 
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/internal/follow/core"
 	"github.com/typedfold/fold/internal/follow/kept"
-	"github.com/typedfold/fold/internal/node/heal"
+	"github.com/typedfold/fold/internal/kv/bulk"
 	"github.com/typedfold/fold/internal/testkit"
 	lifev1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/life/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/life/v1/lifev1fold"
 	pairsv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/pairs/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/pairs/v1/pairsv1fold"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/recipes/v1/recipesv1fold"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 )
 
 // This file tests a fleet of several services or releases, and what a repair leaves. The sleeps are on virtual time.
@@ -193,7 +188,8 @@ func TestANodeOfAnotherServiceDeniesNoEvictedRow(t *testing.T) {
 		other := openIn(f, f.TempDir(), otherService, onEdge)
 		f.age()
 		log := testkit.Value(core.Follower(other.Fold).Log().Info(f.ctx))
-		ask := heal.AskNodes(f.js.Conn(), log, []string{"item.{group}.{id}"})
+		nodes := core.Follower(other.Fold).Log().(bulk.Bucket).Bulk().(kept.Nodes)
+		ask := nodes.Asker(log, []string{"item.{group}.{id}"})
 		questions := []kept.Question{{Prefix: "item.a."}, {Keys: []string{"item.a.0", "item.a.1", "item.a.2"}}}
 		wantTold := func(who string) {
 			for _, q := range questions {
@@ -210,124 +206,4 @@ func TestANodeOfAnotherServiceDeniesNoEvictedRow(t *testing.T) {
 		wantTold("only the other service")
 		f.begin(f.TempDir()).wantReleased(3)
 	})
-}
-
-// oldPeer answers like a node of release 987aa549. It spells that protocol out, so that no change of ours can alter it.
-type oldPeer struct {
-	// queue is the same for the nodes that drop the same tables.
-	queue string
-	// rows are sorted by their keys.
-	rows       []oldRow
-	incomplete bool
-	delay      time.Duration
-}
-
-type oldRow struct {
-	Key      string `json:"key"`
-	Value    []byte `json:"value,omitempty"`
-	Revision uint64 `json:"revision,string"`
-	UnixNano int64  `json:"unix_nano,string"`
-}
-
-type oldQuestion struct {
-	UpTo   uint64   `json:"up_to,string"`
-	Keys   []string `json:"keys"`
-	Prefix string   `json:"prefix"`
-	After  string   `json:"after"`
-}
-
-type oldAnswer struct {
-	Rows       []oldRow `json:"rows,omitempty"`
-	Last       string   `json:"last,omitempty"`
-	Incomplete bool     `json:"incomplete,omitempty"`
-}
-
-// answer ends a page after two rows.
-func (p oldPeer) answer(q oldQuestion) oldAnswer {
-	a := oldAnswer{Incomplete: p.incomplete}
-	for _, row := range p.rows {
-		isUnderPrefix := len(q.Keys) == 0 && strings.HasPrefix(row.Key, q.Prefix) && row.Key > q.After
-		if row.Revision <= q.UpTo && (isUnderPrefix || slices.Contains(q.Keys, row.Key)) {
-			if a.Rows = append(a.Rows, row); len(a.Rows) == 2 {
-				a.Last = row.Key
-				break
-			}
-		}
-	}
-	return a
-}
-
-func (f *plainFleet) readOldRows(keys ...string) (rows []oldRow) {
-	bucket := testkit.Value(f.js.KeyValue(f.ctx, "edge"))
-	for _, key := range keys {
-		e := testkit.Value(bucket.Get(f.ctx, key))
-		rows = append(rows, oldRow{key, e.Value(), e.Revision(), e.Created().UnixNano()})
-	}
-	return rows
-}
-
-// runOldPeer makes the peer answer until the test ends. It sends each answer in two parts, which have no numbers.
-func (f *plainFleet) runOldPeer(p oldPeer) {
-	nc := f.connect()
-	handle := func(m *nats.Msg) {
-		var q oldQuestion
-		if err := json.Unmarshal(m.Data, &q); err != nil || !strings.HasPrefix(m.Reply, "_FOLD.edge.exporting.") {
-			f.Errorf("got the question %s (%v) for %s, want one that the release answers", m.Data, err, m.Reply)
-			return
-		}
-		time.Sleep(p.delay)
-		text := testkit.Value(json.Marshal(p.answer(q)))
-		first := nats.Header{"Fold-Sender": {p.queue}}
-		last := nats.Header{"Fold-Sender": {p.queue}, "Fold-Last": {"true"}}
-		_ = nc.PublishMsg(&nats.Msg{Subject: m.Reply, Header: first, Data: text[:len(text)/2]}) // the test may be over
-		_ = nc.PublishMsg(&nats.Msg{Subject: m.Reply, Header: last, Data: text[len(text)/2:]})
-	}
-
-	groups := []string{"rows-any"}
-	if !p.incomplete {
-		groups = append(groups, "rows-0")
-	}
-	created := testkit.Value(f.js.Stream(f.ctx, "KV_edge")).CachedInfo().Created.UnixNano()
-	for _, group := range groups {
-		testkit.Value(nc.QueueSubscribe(fmt.Sprintf("_FOLD.edge.export.edge_%d_%s", created, group), p.queue, handle))
-	}
-	testkit.Must(f.T, nc.Flush())
-}
-
-// testOldPeers starts a new node beside a peer that has the evicted rows, and others that answer that they have none.
-func testOldPeers(t *testing.T, peer oldPeer, others ...oldPeer) {
-	withPlainFleet(t, "", func(f *plainFleet, first *itemDB) {
-		f.put(first, "b", 2, "")
-		testkit.Must(f.T, first.Close())
-		peer.rows = f.readOldRows("item.a.0", "item.a.1", "item.a.2", "item.b.0", "item.b.1")
-		f.age()
-		for _, p := range append(others, peer) {
-			f.runOldPeer(p)
-		}
-
-		db := f.begin(f.TempDir()).wantReleased(5)
-		row, _, err := db.Tables.Item.GetRow(f.ctx, itemKey("b", 1))
-		if row.Value.GetStamp() != "old" || row.Rev.Seq() != 5 || err != nil {
-			f.Errorf("got the row %v at revision %d (%v), want the stamp old at 5", row.Value, row.Rev.Seq(), err)
-		}
-		if owed := db.Status().Owed; (owed != "") != peer.incomplete {
-			f.Errorf("the pending audit is %q, want one: %t", owed, peer.incomplete)
-		}
-	})
-}
-
-func TestANewNodeGetsTheRowsFromThePreviousRelease(t *testing.T) {
-	const late = 100 * time.Millisecond
-	for name, peers := range map[string][]oldPeer{
-		"alone":                       {{queue: "edge"}},
-		"with a doubt":                {{queue: "edge", incomplete: true}},
-		"after a service that denies": {{queue: "edge", delay: late}, {queue: "edge-other"}},
-		"before such a service":       {{queue: "edge"}, {queue: "edge-other", delay: late}},
-	} {
-		t.Run(name, func(t *testing.T) { testOldPeers(t, peers[0], peers[1:]...) })
-	}
-}
-
-func TestAServiceWithoutADoubtHidesNoRowsOfThePreviousRelease(t *testing.T) {
-	testOldPeers(t, oldPeer{queue: "edge", incomplete: true}, oldPeer{queue: "edge-other"})
 }

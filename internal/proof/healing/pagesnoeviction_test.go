@@ -136,7 +136,7 @@ func TestANewNodeGetsTheLastGoodValueBehindARejectedOne(t *testing.T) {
 }
 
 // peerRequest matches what a node publishes to its peers, or about the roster.
-var peerRequest = regexp.MustCompile(`(?m)^H?PUB (_FOLD\.\S+|\S+edge-fleet\S*) `)
+var peerRequest = regexp.MustCompile(`(?m)^H?PUB (_FOLD\.[^\s_]+|\S+edge-fleet\S*)[ _]`)
 
 // requestsOfARun returns the subjects of those, from a node's start until it has run for half an hour.
 func (f *plainFleet) requestsOfARun(dir string) (subjects []string) {
@@ -166,13 +166,13 @@ func (f *plainFleet) requestsOfARun(dir string) (subjects []string) {
 	return subjects
 }
 
-func TestABucketThatNeverEvictsCostsTwoRequestsAtTheFirstStart(t *testing.T) {
+func TestABucketThatNeverEvictsCostsThreeRequestsAtTheFirstStart(t *testing.T) {
 	for name, option := range map[string]fold.Option{"without a roster": nil, "with one": fold.Join("first", nil)} {
 		t.Run(name, func(t *testing.T) {
 			withLastingRows(t, option, func(f *plainFleet, first *itemDB) {
 				f.put(first, "a", 1, "") // the overwrite leaves a gap, as an eviction would
 				dir := f.TempDir()
-				want := []string{"$JS.API.STREAM.INFO.KV_edge-fleet", "_FOLD.edge.holders"}
+				want := []string{"$JS.API.STREAM.INFO.KV_edge-fleet", "_FOLD.edge.holders", "_FOLD.edge.holding.tables"}
 				if got := f.requestsOfARun(dir); !slices.Equal(got, want) {
 					f.Errorf("the first start makes the requests %q, want %q", got, want)
 				}

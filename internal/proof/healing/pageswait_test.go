@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold"
-	"github.com/typedfold/fold/internal/node/heal"
+	"github.com/typedfold/fold/internal/node/peers"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/testkit"
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
@@ -21,7 +21,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/life/v1/lifev1fold"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/recipes/v1/recipesv1fold"
 	"github.com/typedfold/fold/internal/testkit/nodetest"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
 	"github.com/typedfold/fold/runtime/store"
 	"github.com/typedfold/fold/runtime/store/pebblestore"
@@ -50,6 +50,7 @@ func (f *plainFleet) begin(dir string, opts ...fold.Option) *newcomer {
 	nc := f.connect()
 	go func() {
 		defer close(n.opened)
+		opts = append(opts, fold.KeepEvictedRows())
 		n.db, n.err = fold.Open(ctx, nc, dir, lifev1fold.Edge, opts...)
 	}()
 
@@ -111,7 +112,7 @@ func (f *plainFleet) wantTexts(what, got string, want []string) {
 func (f *plainFleet) wantMarkers(want ...string) {
 	f.Helper()
 	log := testkit.Value(testkit.Value(natskv.Bind(f.ctx, f.js, "edge", natskv.BucketConfig{})).Info(f.ctx))
-	if got := testkit.Value(heal.ReadMarked(f.ctx, f.js, log)).Tables; !slices.Equal(got, want) {
+	if got := testkit.Value(peers.ReadMarked(f.ctx, f.js, log)).Tables; !slices.Equal(got, want) {
 		f.Fatalf("the roster has markers for %q, want %q", got, want)
 	}
 }
@@ -263,6 +264,7 @@ func TestFormatOfTheLackFile(t *testing.T) {
 		f.age()
 		f.put(peer, "b", 1, "")
 		testkit.Must(f.T, errors.Join(first.Close(), peer.Close()))
+		f.removeRoster()
 		for range 2 { // there is no roster, so neither a new store nor its restart waits without the file
 			testkit.Must(f.T, f.begin(dir).wantReleased(1).Close())
 		}

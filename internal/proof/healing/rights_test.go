@@ -12,8 +12,8 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"github.com/typedfold/fold/internal/nats/natsperm"
-	"github.com/typedfold/fold/internal/node/heal"
 	"github.com/typedfold/fold/internal/node/natsstore"
+	"github.com/typedfold/fold/internal/node/permit"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/internal/testkit/nodetest"
@@ -43,7 +43,7 @@ func TestServersHealWithExactRights(t *testing.T) {
 	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
 		t.Parallel()
 		server := natstest.NewProcess(t, v, usersOfRoles(t, "owner,exporter", "reader,exporter", "reader,restorer", "owner", "reader"))
-		p := newPeers(t, server.URL(), nats.UserInfo("admin", "p"))
+		p := newExporters(t, server.URL(), nats.UserInfo("admin", "p"))
 		var denied sync.Map
 		as := func(user string) jetstream.JetStream {
 			js, err := jetstream.New(p.connect(nats.UserInfo(user, "p"), nats.ErrorHandler(func(_ *nats.Conn, _ *nats.Subscription, err error) { denied.Store(user, err) })))
@@ -93,10 +93,10 @@ func TestServersHealWithExactRights(t *testing.T) {
 			})
 			info, err := p.bucket.Info(testkit.Context(t))
 			testkit.Must(t, err)
-			if err := heal.PermitFor(info).Write(testkit.Context(t), as("reader,restorer"), "test"); !errors.Is(err, nats.ErrPermissionViolation) {
+			if err := permit.For(info).Write(testkit.Context(t), as("reader,restorer"), "test"); !errors.Is(err, nats.ErrPermissionViolation) {
 				t.Fatalf("a reader's permit: %v", err)
 			}
-			testkit.Must(t, heal.PermitFor(info).Write(testkit.Context(t), as("owner"), "test"))
+			testkit.Must(t, permit.For(info).Write(testkit.Context(t), as("owner"), "test"))
 			for _, db := range []*nodetest.DB{exporter, restorer} {
 				testkit.Eventually(t, "the node has adopted the log", func() bool { return db.Status().Ready() == nil && db.Status().Applied == info.Last })
 				p.wantRows(db, info.Last, 0)

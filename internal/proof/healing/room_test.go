@@ -1,7 +1,6 @@
 package healing
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -18,8 +17,8 @@ import (
 
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/internal/nats/natsperm"
-	"github.com/typedfold/fold/internal/nats/side"
-	"github.com/typedfold/fold/internal/node/heal"
+	"github.com/typedfold/fold/internal/nats/sidebucket"
+	"github.com/typedfold/fold/internal/node/permit"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
 	"github.com/typedfold/fold/internal/testkit/nodetest"
@@ -40,22 +39,22 @@ func accountWith(limits string) string {
 
 const hostedLimits = "max_file: 50MB, max_streams: 10, max_bytes_required: true"
 
-func limitedPeers(t *testing.T, limits string) *peers {
+func limitedPeers(t *testing.T, limits string) *exporters {
 	t.Parallel()
 	configure := func(o *server.Options) { testkit.Must(t, o.ProcessConfigString(accountWith(limits))) }
-	return newPeers(t, natstest.New(t, natstest.Options{Tune: configure}).URL())
+	return newExporters(t, natstest.New(t, natstest.Options{Tune: configure}).URL())
 }
 
-func (p *peers) sides() *side.Set { return side.Of(p.js, "test", natsperm.Request) }
+func (p *exporters) sides() *sidebucket.Set { return sidebucket.Of(p.js, "test", natsperm.Request) }
 
-func (p *peers) streamInfo(name string) *jetstream.StreamInfo {
+func (p *exporters) streamInfo(name string) *jetstream.StreamInfo {
 	p.Helper()
 	s, err := p.js.Stream(testkit.Context(p.T), name)
 	testkit.Must(p.T, err)
 	return s.CachedInfo()
 }
 
-func (p *peers) resize(stream string, size int64) {
+func (p *exporters) resize(stream string, size int64) {
 	p.Helper()
 	c := p.streamInfo(stream).Config
 	c.MaxBytes = size
@@ -64,7 +63,7 @@ func (p *peers) resize(stream string, size int64) {
 }
 
 // failure waits until a part of the node fails with the text, and returns the hint.
-func (p *peers) failure(db *nodetest.DB, part, text string) (hint string) {
+func (p *exporters) failure(db *nodetest.DB, part, text string) (hint string) {
 	p.Helper()
 	testkit.Eventually(p.T, fmt.Sprintf("%s fails with %q", part, text), func() bool {
 		for _, f := range db.Status().Side {
@@ -77,23 +76,32 @@ func (p *peers) failure(db *nodetest.DB, part, text string) (hint string) {
 	return hint
 }
 
-func (p *peers) untilWell(nodes ...*nodetest.DB) {
+func (p *exporters) untilWell(nodes ...*nodetest.DB) {
 	p.Helper()
 	for _, db := range nodes {
 		testkit.Eventually(p.T, "the node is well", func() bool { return len(db.Status().Side) == 0 && !strings.Contains(db.Status().Owed, "listing") })
 	}
 }
 
-func (p *peers) hasPayload(g transport.Generation) bool {
+func (p *exporters) hasPayload(g transport.Generation) bool {
 	_, err := p.store.Stat(testkit.Context(p.T), "test.payloads/"+g.Name+".tar")
 	return err == nil
 }
 
-// exporterOnly returns a node that may not enlarge the store, and its expired artifact. The store has room for 1.5 of them.
-func (p *peers) exporterOnly() (*nodetest.DB, transport.Generation) {
+// exporterOnly returns a node with some rows that may not enlarge the store, and its overdue artifact. The store has
+// room for 1.5 of those.
+func (p *exporters) exporterOnly(rows int) (*nodetest.DB, transport.Generation) {
 	dir := p.TempDir()
-	testkit.Must(p.T, p.first(dir).Close())
-	g := p.newest(whole)
+	g := p.overdue(dir)
+	if rows > peerRows {
+		option := p.option
+		p.option = nil
+		db := p.node(dir)
+		p.put(peerRows, rows)
+		p.evict(db)
+		testkit.Must(p.T, db.Close())
+		p.option = option
+	}
 	p.resize(filesStream, g.Manifest.PackedSize()*3/2)
 	db, err := p.open(p.connect(nats.UserInfo("node", "p")), dir)
 	testkit.Must(p.T, err)
@@ -102,7 +110,8 @@ func (p *peers) exporterOnly() (*nodetest.DB, transport.Generation) {
 
 func TestStoreForOneArtifactIsEnough(t *testing.T) {
 	p := limitedPeers(t, hostedLimits)
-	first, old := p.exporterOnly()
+	first, old := p.exporterOnly(peerRows)
+	p.replaced(old)
 	p.wantRows(p.node(t.TempDir()), peerRows, 0)
 	if p.hasPayload(old) {
 		t.Error("the store has two artifacts")
@@ -112,10 +121,11 @@ func TestStoreForOneArtifactIsEnough(t *testing.T) {
 
 func TestOwnerEnlargesTheStoreToKeepTheNewestArtifact(t *testing.T) {
 	p := limitedPeers(t, hostedLimits)
-	p.first(t.TempDir())
-	old := p.newest(whole)
+	dir := t.TempDir()
+	old := p.overdue(dir)
 	p.resize(filesStream, old.Manifest.PackedSize()*3/2)
-	p.wantRows(p.node(t.TempDir()), peerRows, 0)
+	p.node(dir)
+	p.replaced(old)
 	if !p.hasPayload(old) {
 		t.Error("the only artifact was removed before the upload")
 	}
@@ -123,11 +133,9 @@ func TestOwnerEnlargesTheStoreToKeepTheNewestArtifact(t *testing.T) {
 
 func TestNewNodeGetsPagesWhileNoArtifactFits(t *testing.T) {
 	p := limitedPeers(t, hostedLimits)
-	first, _ := p.exporterOnly()
-	p.put(peerRows, 3*peerRows)
-	p.evict(first)
-	second := p.node(t.TempDir())
-	testkit.Eventually(t, "no row is unconfirmed", func() bool { return second.Status().Unconfirmed == 0 })
+	first, _ := p.exporterOnly(3 * peerRows)
+	second, err := p.open(p.connect(nats.UserInfo("node", "p")), t.TempDir())
+	testkit.Must(t, err)
 	p.wantRows(second, 3*peerRows, 0)
 
 	hint := p.failure(first, "export", "does not fit into stream "+filesStream)
@@ -145,8 +153,9 @@ func TestArtifactGivesWayToTheData(t *testing.T) {
 	p, dir := limitedPeers(t, "max_file: 8MB"), t.TempDir()
 	testkit.Must(t, p.first(dir).Close())
 	old := p.newest(whole)
-	p.resize(filesStream, -1) // as earlier releases made it
-	testkit.Must(t, p.sides().Maintain(testkit.Context(t), side.Files))
+	testkit.Must(t, p.js.DeleteKeyValue(testkit.Context(t), "test-fleet")) // it takes room too
+	p.resize(filesStream, -1)                                              // as earlier releases made it
+	testkit.Must(t, p.sides().Maintain(testkit.Context(t), sidebucket.Files))
 	if limit := p.streamInfo(filesStream).Config.MaxBytes; limit != 2<<20 {
 		t.Fatalf("the store's limit is %d", limit)
 	}
@@ -164,14 +173,14 @@ func TestServersScaleTheArtifactsInASmallAccount(t *testing.T) {
 	t.Parallel()
 	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
 		t.Parallel()
-		p := newPeers(t, natstest.NewProcesses(t, v, 3, accountWith("max_file: 50MB, max_streams: 10")).URL())
+		p := newExporters(t, natstest.NewProcesses(t, v, 3, accountWith("max_file: 50MB, max_streams: 10")).URL())
 		first := p.first(t.TempDir())
 		p.resize(filesStream, 14<<20) // with three replicas, that leaves no room for the other side buckets
 		c := p.streamInfo("KV_test").Config
 		c.Replicas = 3
 		_, err := p.js.UpdateStream(testkit.Context(t), c)
 		testkit.Must(t, err)
-		for _, k := range []side.Kind{side.Turns, side.Manifests, side.Files} {
+		for _, k := range []sidebucket.Kind{sidebucket.Turns, sidebucket.Manifests, sidebucket.Files} {
 			testkit.Eventually(t, "the side bucket has three replicas", func() bool {
 				return p.sides().Fix(testkit.Context(t), k) == nil && p.streamInfo(k.Stream("test")).Config.Replicas == 3
 			})
@@ -216,12 +225,12 @@ func TestUsersOwnBucketsAreNotUsedForHealing(t *testing.T) {
 		p.put(0, 1)
 		info, err := p.bucket.Info(testkit.Context(t))
 		testkit.Must(t, err)
-		permit := heal.PermitFor(info)
+		permit := permit.For(info)
 		own, err := p.js.CreateKeyValue(testkit.Context(t), jetstream.KeyValueConfig{Bucket: "test-permit"})
 		testkit.Must(t, err)
 		_, err = own.PutString(testkit.Context(t), "mine", "x")
 		testkit.Must(t, err)
-		if err := permit.Write(testkit.Context(t), p.js, "test"); !errors.Is(err, side.ErrForeign) {
+		if err := permit.Write(testkit.Context(t), p.js, "test"); !errors.Is(err, sidebucket.ErrForeign) {
 			t.Fatalf("write: %v", err)
 		}
 		p.failure(db, "permit", "another program's")
@@ -253,51 +262,5 @@ func TestNewNodeGetsPagesIfTheStoreKeepsFailing(t *testing.T) {
 	p.wantRows(db, peerRows, 0)
 	if owed := db.Status().Owed; strings.Contains(owed, "listing") {
 		t.Errorf("the pending audit is %q, want no doubt", owed)
-	}
-}
-
-// trickling is a store whose uploads read one byte for each signal, until the channel is closed.
-type trickling struct {
-	objects.Store
-	signals chan struct{}
-}
-
-func (s trickling) Put(ctx context.Context, key string, r io.Reader) error {
-	var head bytes.Buffer
-	for range s.signals {
-		if _, err := io.CopyN(&head, r, 1); err != nil {
-			return err
-		}
-	}
-	return s.Store.Put(ctx, key, io.MultiReader(&head, r))
-}
-
-func TestSlowExportShowsItsProgress(t *testing.T) {
-	p := parallelPeers(t)
-	p.put(0, 3)
-	testkit.Must(t, objectstest.CreateInNATS(testkit.Context(t), p.js, "test-artifacts", "test"))
-	slow := trickling{p.store, make(chan struct{}, 1)}
-	defer close(slow.signals)
-	slow.signals <- struct{}{}
-	p.evict(p.node(t.TempDir(), fold.Artifacts(slow)))
-	testkit.Eventually(t, "the upload has begun", func() bool { return len(slow.signals) == 0 })
-
-	// The reply has the exporter's name, and all others are empty.
-	replies, err := p.js.Conn().SubscribeSync("_FOLD.test.exporting.*")
-	testkit.Must(t, err)
-	a, err := heal.NewArtifacts(heal.Config{JS: p.js, Bucket: "test", Log: p.bucket, Dir: t.TempDir()}, nil, kv.Scope{})
-	testkit.Must(t, err)
-	ctx := testkit.Context(t)
-	go func() { _ = a.Source.AskPeers(ctx, kv.Cursor{}) }()
-	for {
-		m, err := replies.NextMsgWithContext(ctx)
-		testkit.Must(t, err)
-		if len(m.Data) > len("failing") {
-			return
-		}
-		select {
-		case slow.signals <- struct{}{}:
-		default: // the upload has not taken the last one yet
-		}
 	}
 }

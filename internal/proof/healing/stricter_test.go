@@ -36,18 +36,12 @@ func withGroups(t *testing.T, test func(f *plainFleet, first *itemDB)) {
 	})
 }
 
-// withEachEvidence runs a test with the directory of a store that has accepted those rows while no peer runs, and with
-// an empty one beside a peer.
-func withEachEvidence(t *testing.T, test func(f *plainFleet, dir string)) {
-	t.Run("of the store", func(t *testing.T) {
-		withGroups(t, func(f *plainFleet, first *itemDB) {
-			dir := f.TempDir()
-			testkit.Must(f.T, errors.Join(f.open(dir).Close(), first.Close()))
-			test(f, dir)
-		})
-	})
-	t.Run("of a peer", func(t *testing.T) {
-		withGroups(t, func(f *plainFleet, _ *itemDB) { test(f, f.TempDir()) })
+// withAcceptingStore runs a test with the directory of a store that has accepted those rows, while no peer runs.
+func withAcceptingStore(t *testing.T, test func(f *plainFleet, dir string)) {
+	withGroups(t, func(f *plainFleet, first *itemDB) {
+		dir := f.TempDir()
+		testkit.Must(f.T, errors.Join(f.open(dir).Close(), first.Close()))
+		test(f, dir)
 	})
 }
 
@@ -56,11 +50,11 @@ func (f *plainFleet) wantStart(dir string, lost uint64, opts ...fold.Option) {
 	f.Helper()
 	db := f.open(dir, opts...)
 	time.Sleep(time.Minute)
-	f.wantLost(db, lost)
+	f.wantLost(db.Node, lost)
 	testkit.Must(f.T, db.Close())
 }
 
-func (f *plainFleet) wantLost(db *itemDB, want uint64) {
+func (f *plainFleet) wantLost(db *fold.Node, want uint64) {
 	f.Helper()
 	var got uint64
 	for _, table := range db.Status().Tables {
@@ -69,11 +63,11 @@ func (f *plainFleet) wantLost(db *itemDB, want uint64) {
 	if got != want {
 		f.Errorf("%d rows are newly rejected, want %d", got, want)
 	}
-	f.wantReady(db.Node, want == 0)
+	f.wantReady(db, want == 0)
 }
 
 func TestAStricterReleaseIsNotReady(t *testing.T) {
-	withEachEvidence(t, func(f *plainFleet, dir string) {
+	withAcceptingStore(t, func(f *plainFleet, dir string) {
 		f.wantStart(dir, 20, rejecting("d"))
 		f.wantStart(dir, 20, rejecting("d")) // a restart ends nothing
 		f.wantStart(dir, 0)                  // a rollback does
@@ -82,14 +76,14 @@ func TestAStricterReleaseIsNotReady(t *testing.T) {
 }
 
 func TestAReleaseThatRejectsFewRowsIsReady(t *testing.T) {
-	withEachEvidence(t, func(f *plainFleet, dir string) {
+	withAcceptingStore(t, func(f *plainFleet, dir string) {
 		f.wantStart(dir, 0, rejecting("c"))
 		f.wantStart(dir, 0, rejecting("b", "c")) // the first loss no longer counts
 	})
 }
 
 func TestADeliberateTighteningIsReady(t *testing.T) {
-	withEachEvidence(t, func(f *plainFleet, dir string) {
+	withAcceptingStore(t, func(f *plainFleet, dir string) {
 		allow := fold.AllowRejectedRows(lifev1fold.ItemDesc)
 		f.wantStart(dir, 20, rejecting("d"))
 		f.wantStart(dir, 0, rejecting("d"), allow)
@@ -99,7 +93,7 @@ func TestADeliberateTighteningIsReady(t *testing.T) {
 }
 
 func TestCorrectedRowsMakeAStricterReleaseReadyForGood(t *testing.T) {
-	withEachEvidence(t, func(f *plainFleet, dir string) {
+	withAcceptingStore(t, func(f *plainFleet, dir string) {
 		db := f.open(dir, rejecting("d"))
 		stampAll := func(stamp string) {
 			for id := range 20 {
@@ -107,48 +101,21 @@ func TestCorrectedRowsMakeAStricterReleaseReadyForGood(t *testing.T) {
 			}
 			time.Sleep(time.Minute)
 		}
-		f.wantLost(db, 20)
+		f.wantLost(db.Node, 20)
 		stampAll("corrected")
-		f.wantLost(db, 0)
+		f.wantLost(db.Node, 0)
 		stampAll("of a bad import")
-		f.wantLost(db, 0)
+		f.wantLost(db.Node, 0)
 		testkit.Must(f.T, db.Close())
 		f.wantStart(dir, 0, rejecting("d"))
 	})
 }
 
-func TestAnUnreadyNodeDoesNotExcuseTheNextOne(t *testing.T) {
+func TestAHooksRejectionsDoNotCountAgainstAnotherService(t *testing.T) {
 	withGroups(t, func(f *plainFleet, _ *itemDB) {
-		for i := range 3 {
-			f.wantLost(f.open(f.TempDir(), rejecting("d"), fold.Join(fmt.Sprint("strict-", i), nil)), 20)
-			time.Sleep(time.Minute)
-		}
-		f.wantStart("", 20, rejecting("d"), fold.InMemory())
-		f.wantStart(f.TempDir(), 20, rejecting("d"), fold.Scope("item.a.", "item.d."))
-	})
-}
-
-func TestABadImportStopsNoNewNode(t *testing.T) {
-	withLastingRows(t, fold.Join("another-service", nil), func(f *plainFleet, lax *itemDB) {
-		strict := f.open(f.TempDir(), rejecting("import"), fold.Join("strict", nil))
-		f.put(lax, "import", 30, "")
-		time.Sleep(time.Minute)
-		f.wantLost(strict, 0)
-		for range 5 { // the server chooses among the peers of one kind at random
-			f.wantStart(f.TempDir(), 0, rejecting("import"))
-		}
-
-		testkit.Must(f.T, errors.Join(lax.Close(), strict.Close()))
-		f.wantStart(f.TempDir(), 0, rejecting("import"))
-	})
-}
-
-func TestASampleStandsForALargeTable(t *testing.T) {
-	withLastingRows(t, fold.Join("first", nil), func(f *plainFleet, _ *itemDB) {
-		for id := range 1500 {
-			testkit.Value(f.js.PublishAsync(fmt.Sprint("$KV.edge.item.many.", id), []byte(`{"stamp":"old"}`)))
-		}
-		time.Sleep(time.Minute)
-		f.wantStart(f.TempDir(), 1500, rejecting("many"))
+		dir := f.TempDir()
+		f.wantStart(dir, 0, rejecting("d"))
+		f.wantStart(dir, 0, rejecting("d"))
+		f.wantStart(f.TempDir(), 0, rejecting("d"), fold.Scope("item.a.", "item.d."))
 	})
 }

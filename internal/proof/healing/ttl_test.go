@@ -100,25 +100,3 @@ func TestMutateKeepsADeadline(t *testing.T) {
 		f.wantServed(db, "confirmed", true)
 	})
 }
-
-func TestAMaxAgeThatANodeNeverSawCostsItNoRow(t *testing.T) {
-	withPlainFleet(t, "", func(f *plainFleet, other *itemDB) {
-		f.allowTTLs(0)
-		home := f.TempDir()
-		db := f.open(home)
-		for _, group := range []string{"old", "older"} {
-			f.put(db, group, 1, "")
-		}
-		testkit.Must(f.T, db.Close())
-
-		f.allowTTLs(keptAge)
-		f.allowTTLs(0)
-		f.putWithTTL(other, "unrelated", time.Second)
-		testkit.Must(f.T, other.Close())
-		time.Sleep(time.Minute)
-
-		db = f.open(home)
-		time.Sleep(time.Minute)
-		f.wantRows(db, 5)
-	})
-}

@@ -3,7 +3,6 @@ package healing
 import (
 	"bytes"
 	"errors"
-	"flag"
 	"fmt"
 	"strings"
 	"sync"
@@ -13,53 +12,28 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/node/heal"
+	"github.com/typedfold/fold/internal/node/base"
+	"github.com/typedfold/fold/internal/node/exports"
 	"github.com/typedfold/fold/internal/testkit"
-	"github.com/typedfold/fold/internal/testkit/nodetest"
 	"github.com/typedfold/fold/runtime/artifact/objects"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/repair"
 	"github.com/typedfold/fold/runtime/store/pebblestore"
 )
 
-var askingNodes = flag.Int("fold.nodes", 200, "how many nodes TestManyNodesCauseOneExportAndTakeTurns has")
-
 // source returns what a new node gets its artifact from.
-func (p *peers) source(js jetstream.JetStream, store objects.Store) *heal.Source {
-	a, err := heal.NewArtifacts(heal.Config{JS: js, Bucket: "test", Log: p.bucket, Dir: p.TempDir()}, store, kv.Scope{}, pebblestore.Kind())
+func (p *exporters) source(js jetstream.JetStream, store objects.Store) *exports.Source {
+	a, err := exports.NewArtifacts(base.Config{JS: js, Bucket: "test", Log: p.bucket, Dir: p.TempDir()}, store, kv.Scope{}, pebblestore.Kind())
 	testkit.Must(p.T, err)
 	return a.Source
 }
 
-func TestManyNodesCauseOneExportAndTakeTurns(t *testing.T) {
+func TestDownloadsTakeTurns(t *testing.T) {
 	p := parallelPeers(t)
-	first := p.first(t.TempDir())
-	others := []*nodetest.DB{first, p.node(t.TempDir()), p.node(t.TempDir())}
-	p.newest(whole)
-	testkit.Eventually(t, "the round has ended", func() bool { return p.exports.Load() >= 2 })
-	p.put(peerRows, peerRows+1)
-	p.evict(others...)
-	before := p.exports.Load()
-
-	ctx, errs := testkit.Context(t), make([]error, *askingNodes)
-	var wg sync.WaitGroup
-	sources := make([]*heal.Source, len(errs))
-	for i := range sources {
-		sources[i] = p.source(p.js, p.store)
-	}
-	for i, s := range sources {
-		wg.Go(func() { errs[i] = s.AskPeers(ctx, kv.Cursor{}) })
-	}
-	wg.Wait()
-	testkit.Must(t, errors.Join(errs...))
-	all, err := sources[0].Candidates(ctx)
-	testkit.Must(t, err)
-
+	p.first(t.TempDir())
+	all := testkit.Value(p.source(p.js, p.store).Candidates(testkit.Context(t)))
 	if most := p.downloadsAtOnce(all[0], 20); most != turns {
 		t.Errorf("%d downloads ran at once, want %d", most, turns)
-	}
-	if n := p.exports.Load() - before; n != 1 || all[0].Cursor.Revision() != peerRows+1 {
-		t.Errorf("%d exports, the last at %v", n, all[0].Cursor)
 	}
 }
 
@@ -74,7 +48,7 @@ type downloader struct {
 
 // downloadsAtOnce lets n nodes fetch an artifact, and returns the most downloads that ran together. No download ends before
 // all turns are in use and each other node has been refused one.
-func (p *peers) downloadsAtOnce(m repair.Manifest, n int) int {
+func (p *exporters) downloadsAtOnce(m repair.Manifest, n int) int {
 	ctx, nodes, errs := testkit.Context(p.T), make([]downloader, n), make([]error, n)
 	p.countTries(nodes)
 	var (
@@ -121,7 +95,7 @@ func (p *peers) downloadsAtOnce(m repair.Manifest, n int) int {
 func inboxOf(node int) string { return fmt.Sprint("_DOWNLOADER", node) }
 
 // countTries counts each node's requests to read a turn.
-func (p *peers) countTries(nodes []downloader) {
+func (p *exporters) countTries(nodes []downloader) {
 	const turn = "$KV.test-turns.download."
 	nc := p.connect()
 	_, err := nc.Subscribe("$JS.API.>", func(m *nats.Msg) {

@@ -121,6 +121,7 @@ func open[T any](r *run, nc *nats.Conn, dir string, schema fold.Schema[T], opts 
 	if r.access != nil {
 		all = append(all, r.access)
 	}
+	all = append(all, fold.KeepEvictedRows())
 	return fold.Open(testkit.Context(r.t), nc, dir, schema, append(all, opts...)...)
 }
 

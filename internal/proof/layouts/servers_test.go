@@ -68,7 +68,7 @@ func newWorld(t *testing.T, l layout, command string) *world {
 	if l.only == nil {
 		w.createBucket(control, "--with", "sessions")
 		w.createBucket(tunnels, "--with", "sessions")
-		w.createBucket(evicting, "--with", "artifacts,permit", "--max-bytes", "64KB", "--discard", "old")
+		w.createBucket(evicting, "--with", "artifacts,permit,fleet", "--max-bytes", "64KB", "--discard", "old")
 	}
 	return w
 }

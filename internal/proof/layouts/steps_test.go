@@ -418,7 +418,11 @@ func startFromArtifact(r *run) error {
 		if err != nil {
 			return err
 		}
-		return errors.Join(newNode(), exporter.Close()) // the new node asks for an artifact
+		testkit.Eventually(r.t, "an artifact is published", func() bool {
+			export := exporter.Status().Export
+			return export != nil && export.Revision != 0
+		})
+		return errors.Join(newNode(), exporter.Close())
 	}); err != nil {
 		return err
 	}

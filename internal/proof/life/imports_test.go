@@ -18,7 +18,7 @@ func ownPackages(t *testing.T, dir, field string) (own []string) {
 	if err != nil {
 		t.Fatalf("go list %s: %v", dir, err)
 	}
-	for _, path := range strings.Fields(string(out)) {
+	for path := range strings.FieldsSeq(string(out)) {
 		if rest, ok := strings.CutPrefix(path, module); ok {
 			own = append(own, "."+rest)
 		}

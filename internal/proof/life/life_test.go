@@ -44,7 +44,7 @@ func TestShortLife(t *testing.T) {
 }
 
 func TestReportSaysWhyALifeFailed(t *testing.T) {
-	good := Report{Options: Options{Seed: 7, Time: time.Minute}, Results: []judge.Result{{Cases: 1}}}
+	good := Report{Seed: 7, Time: time.Minute, Results: []judge.Result{{Cases: 1}}}
 	if good.Failed() {
 		t.Errorf("this has failed:\n%v", &good)
 	}

@@ -17,7 +17,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	lifev1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/life/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/life/v1/lifev1fold"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
@@ -122,7 +122,8 @@ func (w *itemWorld) tryOpen(opts ...fold.Option) (*itemDB, error) {
 		c.Batch.Max, c.Batch.BulkMax = 10, 100
 		c.HTTP.NoSocket, c.Logger = true, slog.New(slog.DiscardHandler)
 	}
-	db, err := fold.Open(testkit.Context(w.t), nil, w.dir, lifev1fold.Edge, append([]fold.Option{on}, opts...)...)
+	opts = append([]fold.Option{on, fold.KeepEvictedRows()}, opts...)
+	db, err := fold.Open(testkit.Context(w.t), nil, w.dir, lifev1fold.Edge, opts...)
 	if err == nil {
 		w.t.Cleanup(func() { _ = db.Close() })
 	}

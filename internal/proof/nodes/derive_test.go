@@ -21,7 +21,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	lifev1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/life/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/life/v1/lifev1fold"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
 
@@ -261,7 +261,8 @@ func TestDeriveUnderDropRow(t *testing.T) {
 func TestDeriveValueExpiresWithItsRow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		users := fold.Derive(foldtestv1fold.SessionDesc, func(s *foldtestv1.Session) (string, error) { return s.GetRegion(), nil })
-		db := foldtest.Open(t, foldtestv1fold.Test, users.Option(), fold.CreateBucket(fold.BucketConfig{MaxAge: time.Minute}))
+		db := foldtest.Open(t, foldtestv1fold.Test, users.Option(), fold.KeepEvictedRows(),
+			fold.CreateBucket(fold.BucketConfig{MaxAge: time.Minute}))
 		_, err := db.Tables.Session.Put(testkit.Context(t), &foldtestv1.Session{Region: "eu", Id: 1, User: "u"})
 		testkit.Must(t, err)
 		for _, want := range []string{"eu", ""} {

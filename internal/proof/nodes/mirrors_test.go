@@ -118,6 +118,7 @@ func (h *virtualHub) keepBusy(every time.Duration) {
 // open starts a node on the bucket "test".
 func (h *virtualHub) open(route nats.Option, dir string, opts ...fold.Option) *nodetest.DB {
 	opts = append(opts, nodetest.Log(h.t), nodetest.NoBallast, func(c *fold.Config) { c.HTTP.NoSocket = true })
+	opts = append(opts, fold.KeepEvictedRows())
 	db := testkit.Value(fold.Open(testkit.Context(h.t), h.connect(route), dir, naturalv1fold.Test, opts...))
 	h.t.Cleanup(func() { testkit.Must(h.t, db.Close()) })
 	return db

@@ -22,7 +22,7 @@ import (
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	tallyv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
 
@@ -63,7 +63,7 @@ func TestRowsOnDiskAreNotActedOn(t *testing.T) {
 		want(t, "loading", w.status().Loading, true)
 		w.Reconnect()
 		pass(time.Minute)
-		w.wantCalls("after catching up", "a=2 b=0")
+		w.wantCalls("after catching up", "a=2 a=2 b=0") // a is visited again after the delete
 	})
 }
 

@@ -13,7 +13,7 @@ import (
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	tallyv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
 
@@ -46,7 +46,7 @@ func TestTheFirstPassVisitsRecentDeletes(t *testing.T) {
 
 				succeed(w)
 				w.start(t.Context(), w.record)
-				w.wantCalls("at first", "back=2 recent=0")
+				w.wantCalls("at first", "back=2 back=2 recent=0") // back is newer than that delete
 				want(t, "the first pass is done", w.status().FirstPassDone, true)
 				w.remove("invalid")
 				w.wantCalls("after the delete of a rejected row", "invalid=0")

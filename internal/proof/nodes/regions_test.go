@@ -14,7 +14,7 @@ import (
 
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/internal/nats/natsperm"
-	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/internal/nats/sidebucket"
 	"github.com/typedfold/fold/internal/node/setup"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
@@ -72,9 +72,9 @@ func TestSideBucketsAreInTheirBucketsCluster(t *testing.T) {
 	}
 
 	// A reset of the placement would need a right that few roles have, and may move the stream.
-	sides := side.Of(js, "test", natsperm.Request)
-	testkit.Must(t, sides.Maintain(ctx, side.Roster))
-	if p := testkit.Value(sides.Find(ctx, side.Roster)).Info.Config.Placement; p == nil || p.Cluster != "east" {
+	sides := sidebucket.Of(js, "test", natsperm.Request)
+	testkit.Must(t, sides.Maintain(ctx, sidebucket.Roster))
+	if p := testkit.Value(sides.Find(ctx, sidebucket.Roster)).Info.Config.Placement; p == nil || p.Cluster != "east" {
 		t.Errorf("the roster has the placement %+v, want the cluster east", p)
 	}
 

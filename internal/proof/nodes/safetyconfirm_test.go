@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/typedfold/fold"
-	"github.com/typedfold/fold/internal/node/heal"
+	"github.com/typedfold/fold/internal/node/peers"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/store/safety"
 	"github.com/typedfold/fold/internal/testkit"
@@ -72,7 +72,7 @@ func (w *evicting) publish(db *itemDB, edit func(store.Store) error) {
 func unchanged(store.Store) error { return nil }
 
 func TestAConfirmationKeepsASafetyCopy(t *testing.T) {
-	confirm := func(s store.Store) error { return heal.ClearDoubt(context.Background(), s) }
+	confirm := func(s store.Store) error { return peers.ClearDoubt(context.Background(), s, 0) }
 	confirmAsEarlierReleases := func(s store.Store) error {
 		testkit.Check(confirm(s))
 		return s.Apply(context.Background(), &store.Batch{Ops: []store.Op{layout.Confirmation{}.Op()}}, s.Cursor())
@@ -95,19 +95,20 @@ func TestAConfirmationKeepsASafetyCopy(t *testing.T) {
 			time.Sleep(2 * shortMaxAge)
 			w.write("last", "last")
 
-			staler, further = w.start(stalerDir), w.start(furtherDir)
+			staler = w.start(stalerDir)
 			time.Sleep(time.Minute)
 			w.publish(staler, confirm)
+			further = w.start(furtherDir)
 			time.Sleep(2 * time.Minute)
 
 			wantNoCopy(t, staler.Node)
-			c := w.wantCopy(further, safety.Changes{Removed: 1, Added: 1}, "changed", "last", "new", "same")
+			c := w.wantCopy(further, safety.Changes{Removed: 1, Added: 1}, "changed", "new", "same")
 			if c.Further != warns || c.Cause != "confirmation" {
 				t.Errorf("got %+v, want the copy of a confirmation, with Further %t", c, warns)
 			}
 
 			// A node that was down gets the confirmed rows from a peer's own artifact.
-			w.publish(staler, unchanged)
+			w.publish(further, unchanged)
 			down = w.start(downDir)
 			time.Sleep(time.Minute)
 			c = w.wantCopy(down, safety.Changes{Removed: 1, Added: 1}, "changed", "new", "same")
@@ -116,51 +117,46 @@ func TestAConfirmationKeepsASafetyCopy(t *testing.T) {
 			}
 
 			// A later repair from a healthy peer has nothing to do with the confirmation.
-			w.stop(staler)
+			w.stop(further)
 			w.Remove("item.g.same")
 			time.Sleep(2 * shortMaxAge)
 			w.write("last", "again")
 			time.Sleep(time.Second)
 			w.publish(down, unchanged)
-			staler = w.start(stalerDir)
+			further = w.start(furtherDir)
 			time.Sleep(time.Minute)
-			w.wantServed(staler, w.served(down))
-			wantNoCopy(t, staler.Node)
+			w.wantServed(further, w.served(down))
+			if again := further.Status().SafetyCopy; again != nil && again.Path != "" {
+				t.Errorf("got the copy %+v, want none, since the delete may have been a purge", again)
+			}
 		})
 	}
 }
 
 func TestANodeThatKeepsANewerValueAfterAConfirmationWarns(t *testing.T) {
-	for _, startsLate := range []bool{false, true} {
-		onEvicting(t, func(t *testing.T, w *evicting) {
-			stalerDir, furtherDir := t.TempDir(), t.TempDir()
-			w.write("a", "older")
-			staler, further := w.start(stalerDir), w.start(furtherDir)
-			w.stop(staler)
-			w.write("a", "newer")
-			w.stop(further)
-			w.write("missed", "by all")
-			time.Sleep(2 * shortMaxAge)
-			w.write("last", "last")
+	onEvicting(t, func(t *testing.T, w *evicting) {
+		stalerDir, furtherDir := t.TempDir(), t.TempDir()
+		w.write("a", "older")
+		staler, further := w.start(stalerDir), w.start(furtherDir)
+		w.stop(staler)
+		w.write("a", "newer")
+		w.stop(further)
+		w.write("missed", "by all")
+		time.Sleep(2 * shortMaxAge)
+		w.write("last", "last")
 
-			staler = w.start(stalerDir)
-			if !startsLate {
-				further = w.start(furtherDir)
-			}
-			time.Sleep(time.Minute)
-			w.publish(staler, func(s store.Store) error { return heal.ClearDoubt(t.Context(), s) })
-			if startsLate {
-				further = w.start(furtherDir)
-			}
-			time.Sleep(2 * time.Minute)
+		staler = w.start(stalerDir)
+		time.Sleep(time.Minute)
+		w.publish(staler, func(s store.Store) error { return peers.ClearDoubt(t.Context(), s, 0) })
+		further = w.start(furtherDir)
+		time.Sleep(2 * time.Minute)
 
-			wantNoCopy(t, staler.Node)
-			w.wantServed(further, stampsByID{"a": "newer", "last": "last"})
-			if c := further.Status().SafetyCopy; c == nil || !c.Further {
-				t.Errorf("got the safety copy %+v, want one with a warning", c)
-			}
-		})
-	}
+		wantNoCopy(t, staler.Node)
+		w.wantServed(further, stampsByID{"a": "newer", "last": "last"})
+		if c := further.Status().SafetyCopy; c == nil || !c.Further {
+			t.Errorf("got the safety copy %+v, want one with a warning", c)
+		}
+	})
 }
 
 func TestARepairFromAPeerKeepsNoSafetyCopy(t *testing.T) {
@@ -170,15 +166,14 @@ func TestARepairFromAPeerKeepsNoSafetyCopy(t *testing.T) {
 		w.write("b", "b")
 		first, second := w.start(firstDir), w.start(secondDir)
 
-		// The first node has a doubt, which the second ends.
+		// The first node misses a delete, and restores the artifact of the second.
 		w.stop(first)
 		w.Remove("item.g.a")
 		time.Sleep(2 * shortMaxAge)
-		first = w.start(firstDir)
-		time.Sleep(time.Minute)
 		w.write("c", "c")
 		time.Sleep(time.Second)
 		w.publish(second, unchanged)
+		first = w.start(firstDir)
 		time.Sleep(2 * time.Minute)
 		w.wantServed(first, stampsByID{"b": "b", "c": "c"})
 		wantNoCopy(t, first.Node)

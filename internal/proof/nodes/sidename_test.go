@@ -10,7 +10,7 @@ import (
 
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/internal/nats/natsperm"
-	"github.com/typedfold/fold/internal/nats/side"
+	"github.com/typedfold/fold/internal/nats/sidebucket"
 	"github.com/typedfold/fold/internal/testkit"
 	naturalv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/natural/v1/naturalv1fold"
@@ -27,6 +27,7 @@ func (s *site) openSites(dir, bucket string, opts ...fold.Option) *nodetest.DB {
 		c.HTTP.NoSocket = true
 		c.BucketName = bucket
 	})
+	opts = append(opts, fold.KeepEvictedRows())
 	db, err := fold.Open(s.t.Context(), s.connect(), dir, naturalv1fold.Test, opts...)
 	testkit.Must(s.t, err)
 	s.t.Cleanup(func() { testkit.Must(s.t, db.Close()) })
@@ -34,8 +35,8 @@ func (s *site) openSites(dir, bucket string, opts ...fold.Option) *nodetest.DB {
 }
 
 // sideBucket creates a side bucket of the bucket "hub", and returns it.
-func (s *site) sideBucket(k side.Kind) *natskv.Bucket {
-	testkit.Value(side.Of(s.js, "hub", natsperm.Request).Ensure(s.t.Context(), k))
+func (s *site) sideBucket(k sidebucket.Kind) *natskv.Bucket {
+	testkit.Value(sidebucket.Of(s.js, "hub", natsperm.Request).Ensure(s.t.Context(), k))
 	return testkit.Value(natskv.Bind(s.t.Context(), s.js, k.Bucket("hub"), natskv.BucketConfig{}))
 }
 
@@ -59,7 +60,7 @@ func wantSideRefusal(t *testing.T, call string, err error) {
 }
 
 func TestANewNodeStoresNoRowsInASideBucket(t *testing.T) {
-	for _, k := range []side.Kind{side.Roster, side.Heartbeats, side.Permit, side.Turns, side.Manifests} {
+	for _, k := range []sidebucket.Kind{sidebucket.Roster, sidebucket.Heartbeats, sidebucket.Permit, sidebucket.Turns, sidebucket.Manifests} {
 		onSite(t, 1, func(t *testing.T, s *site) {
 			ctx, dir, bucket := t.Context(), t.TempDir(), s.sideBucket(k)
 			testkit.Value(bucket.Put(ctx, "record", []byte("{}"), kv.PutOptions{}))
@@ -94,7 +95,7 @@ func TestANewNodeStoresNoRowsInASideBucket(t *testing.T) {
 
 func TestANodeWithRowsFromASideBucketGoesOnAndReportsIt(t *testing.T) {
 	onSite(t, 1, func(t *testing.T, s *site) {
-		ctx, dir, bucket := t.Context(), t.TempDir(), s.sideBucket(side.Roster)
+		ctx, dir, bucket := t.Context(), t.TempDir(), s.sideBucket(sidebucket.Roster)
 		unguarded := s.openSites(t.TempDir(), "hub-fleet", func(c *fold.Config) { // like a node of an earlier release
 			c.Buckets = func(string, fold.BucketConfig, bool) (kv.Bucket, error) { return bucket, nil }
 		})

@@ -12,7 +12,7 @@ import (
 
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 )
 
 // A program that stops on a signal is likely to pass the context that the signal has ended.

@@ -11,12 +11,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/owners"
+	"github.com/typedfold/fold/internal/fold/sessions"
 	"github.com/typedfold/fold/internal/kv/bucket"
 	"github.com/typedfold/fold/internal/testkit"
 	ownedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/store/logstore"
@@ -130,7 +130,7 @@ func (l link) Heartbeats(ctx context.Context, create bool) (kv.Bucket, error) {
 	if err != nil {
 		return nil, err
 	}
-	if to, ok := b.(owners.Bounded); ok {
+	if to, ok := b.(sessions.Bounded); ok {
 		return boundedLink{link{b.(fullBucket), l.faults}, to}, nil
 	}
 	return link{b.(fullBucket), l.faults}, nil

@@ -6,12 +6,12 @@ import (
 
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/kv/parting"
+	"github.com/typedfold/fold/internal/kv/diverge"
 	"github.com/typedfold/fold/internal/kv/trim"
 	"github.com/typedfold/fold/internal/node/setup"
 	"github.com/typedfold/fold/internal/sys/task"
 	"github.com/typedfold/fold/internal/testkit"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -45,7 +45,7 @@ func TestMirrorWithoutACleanerReportsDeadRows(t *testing.T) {
 
 		var tasks task.Group
 		defer tasks.Stop()
-		site.WatchMirror(&tasks, new(parting.Tracker))
+		site.WatchMirror(&tasks, new(diverge.Tracker))
 		reported := func() bool {
 			all := tasks.Failures.All()
 			return len(all) == 1 && strings.HasSuffix(runtime.Hint(all[0].Err), "fold bucket check tunnels --fix --yes")

@@ -20,7 +20,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -51,6 +51,7 @@ func TestLockTakesAReadAClaimAndARelease(t *testing.T) {
 		if got, want := strings.Join(sent, " "), "entry update update"; got != want {
 			t.Errorf("got the requests %q, want %q", got, want)
 		}
+		n.before.Store(nil)
 
 		time.Sleep(2 * time.Second)
 		if keys := keysOf(t, heartbeatsOf(t, l)); len(keys) != 0 {
@@ -73,6 +74,45 @@ func TestHolderReadsWhatPrecededItsLock(t *testing.T) {
 			return nil
 		}))
 	})
+}
+
+func TestStuckNodeTakesNoLock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, resumed := newLog("control"), make(chan struct{})
+		stuck := startHooked(t, l, func(context.Context) error {
+			<-resumed
+			return nil
+		})
+		healthy := startNode(t, l)
+		testkit.Must(t, healthy.write(nil))
+		time.Sleep(time.Second)
+
+		returned := make(chan error)
+		go func() { returned <- stuck.TryLock(t.Context(), "job", ttl, noWork) }()
+		time.Sleep(time.Second)
+		wantError(t, healthy.TryLock(t.Context(), "job", ttl, noWork), nil)
+		close(resumed)
+		wantError(t, <-returned, nil)
+	})
+}
+
+// The key of a held lock keeps the server from removing the block that has the others' messages.
+func TestReleasedLockStaysReleasedAfterAServersCrash(t *testing.T) {
+	for _, idle := range []time.Duration{0, 5 * time.Second} {
+		onVirtualServer(t, func(t *testing.T, s *virtualServer) {
+			const long = 5 * time.Minute
+			f := withoutOwnedTable(t, s.open("control", natskv.BucketConfig{}))
+			testkit.Must(t, f.Lock(t.Context(), "import", long, func(ctx context.Context) error {
+				testkit.Must(t, f.Lock(ctx, "job", long, noWork))
+				time.Sleep(idle)
+				testkit.Must(t, s.Crash())
+				other := withoutOwnedTable(t, s.open("control", natskv.BucketConfig{}))
+				wantError(t, other.TryLock(ctx, "job", long, noWork), nil)
+				time.Sleep(10 * time.Second) // for the first node to reconnect
+				return nil
+			}))
+		})
+	}
 }
 
 // The first holder returns before its next heartbeat, or after it.

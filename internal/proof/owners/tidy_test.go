@@ -13,20 +13,20 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/fold/owners"
+	"github.com/typedfold/fold/internal/fold/sessions"
 	"github.com/typedfold/fold/internal/kv/elect"
 	"github.com/typedfold/fold/internal/testkit"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
-// boundedLink is a link to a heartbeat bucket that implements owners.Bounded.
+// boundedLink is a link to a heartbeat bucket that implements sessions.Bounded.
 type boundedLink struct {
 	link
-	to owners.Bounded
+	to sessions.Bounded
 }
 
 func (l boundedLink) Room(ctx context.Context) (bool, time.Time, error) {
@@ -222,7 +222,7 @@ func TestServersRemoveAHeartbeatConditionally(t *testing.T) {
 			}
 			cfg.AtomicPublish = natskv.Off
 			openBucket(t, p.URL(), name+"-owners", cfg, user)
-			b := testkit.Value(openBucket(t, p.URL(), name, natskv.BucketConfig{}, user).Heartbeats(ctx, false)).(owners.Bounded)
+			b := testkit.Value(openBucket(t, p.URL(), name, natskv.BucketConfig{}, user).Heartbeats(ctx, false)).(sessions.Bounded)
 			beat := func(key string) kv.Version { return testkit.Value(b.Put(ctx, key, []byte("live"), kv.PutOptions{})) }
 			_, first, second := beat("session.other"), beat("session.a"), beat("session.a")
 			testkit.Must(t, b.Remove(ctx, "session.a", first, []byte("ended")))

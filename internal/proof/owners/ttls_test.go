@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
 
@@ -17,7 +17,7 @@ func TestTTLsRaiseNoAlarmInATableOfSessions(t *testing.T) {
 	}{
 		"sessions":     {bucket: "tunnels"},
 		"a max age":    {bucket: "tunnels", maxAge: 24 * time.Hour, alarms: true},
-		"lasting rows": {bucket: "control", alarms: true},
+		"lasting rows": {bucket: "control"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -10,13 +10,13 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/owners"
+	"github.com/typedfold/fold/internal/fold/sessions"
 	"github.com/typedfold/fold/internal/follow/condition"
 	"github.com/typedfold/fold/internal/sys/task"
 	"github.com/typedfold/fold/internal/testkit"
 	ownedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1/ownedv1fold"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/store/logstore"
@@ -145,7 +145,7 @@ func TestDeletedNameEndsTheContextWithoutRestore(t *testing.T) {
 	})
 }
 
-// noFold is an owners.Local that shows no row.
+// noFold is a sessions.Local that shows no row.
 type noFold struct{}
 
 func (noFold) Barred(context.Context, condition.Duty) error { return nil }
@@ -157,20 +157,21 @@ func TestExpiredRowIsNoLoss(t *testing.T) {
 	for goneAfter, want := range map[time.Duration]int32{ttl: 1, time.Minute: 0} {
 		synctest.Test(t, func(t *testing.T) {
 			l := newLog("tunnels")
-			tables := &owners.Tables{
+			tables := &sessions.Tables{
 				Bucket: l, Delete: l.Delete, Local: noFold{}, OwnerOf: func(u *kv.Update) string { return string(u.Value) },
 				Log: slog.New(slog.DiscardHandler), Tasks: new(task.Group),
 			}
 			var calls atomic.Int32
-			s := testkit.Value(owners.NewSession(tables, ttl, func(context.Context) error {
+			s := testkit.Value(sessions.NewSession(tables, ttl, func(context.Context) error {
 				calls.Add(1)
 				return nil
 			}))
 			testkit.Must(t, s.Open(t.Context()))
 			put := kv.BatchOp{Kind: kv.BatchPut, Key: "a", Value: []byte(s.ID()), Put: kv.PutOptions{TTL: time.Minute}}
-			testkit.Value(owners.WriteOne(t.Context(), owners.Op{BatchOp: put, Session: s}, func(ctx context.Context, op kv.BatchOp) (kv.Version, error) {
-				return l.Put(ctx, op.Key, op.Value, kv.PutOptions{})
-			}))
+			store := func(ctx context.Context, ops []kv.BatchOp) (kv.Version, error) {
+				return l.Put(ctx, ops[0].Key, ops[0].Value, kv.PutOptions{})
+			}
+			testkit.Value(sessions.Write(t.Context(), []sessions.Op{{BatchOp: put, Session: s}}, store))
 			time.Sleep(goneAfter)
 			l.AgeOut("a", false)
 			time.Sleep(3 * ttl)

@@ -29,6 +29,7 @@ type cluster struct {
 	admins  [size]jetstream.JetStream   // plain nats.go, each on one server
 	routes  [size][size]*natstest.Relay // that one server dials, to another one
 	wall    *natstest.Relay             // the route address that servers advertise; it leads nowhere
+	addrs   [size]atomic.Value          // of the routes, once a server has its port
 	monitor http.Client
 	version natstest.Version
 }
@@ -42,12 +43,11 @@ func (c *cluster) start(v natstest.Version, dir string) (err error) {
 	if c.wall, err = natstest.StartRelay(natstest.Quality{}, func() string { return "" }); err != nil {
 		return err
 	}
-	c.wall.Set(natstest.Silent)  // after a refusal, a server would dial again at once
-	var addrs [size]atomic.Value // of the routes, once a server has its port
+	c.wall.Set(natstest.Silent) // after a refusal, a server would dial again at once
 	for i := range size {
 		var routes []string
 		for _, j := range others(i) {
-			target := func() string { addr, _ := addrs[j].Load().(string); return addr }
+			target := func() string { addr, _ := c.addrs[j].Load().(string); return addr }
 			if c.routes[i][j], err = natstest.StartRelay(natstest.Quality{Delay: latency}, target); err != nil {
 				return err
 			}
@@ -64,8 +64,8 @@ cluster {name: partitions, listen: "127.0.0.1:-1", advertise: %q, no_advertise: 
 		if c.servers[i], err = natstest.StartProcess(v, serverName(i), store, config); err != nil {
 			return err
 		}
-		addrs[i].Store(c.servers[i].RouteAddr())
-		nc, err := c.servers[i].Connect(nats.NoReconnect())
+		c.addrs[i].Store(c.servers[i].RouteAddr())
+		nc, err := c.servers[i].Connect(nats.MaxReconnects(-1), nats.ReconnectWait(50*time.Millisecond))
 		if err != nil {
 			return err
 		}
@@ -75,6 +75,15 @@ cluster {name: partitions, listen: "127.0.0.1:-1", advertise: %q, no_advertise: 
 		}
 	}
 	return nil
+}
+
+// restart starts a server that was killed, and waits for its admin's connection.
+func (c *cluster) restart(ctx context.Context, i int) error {
+	if err := c.servers[i].Restart(c.version); err != nil {
+		return err
+	}
+	c.addrs[i].Store(c.servers[i].RouteAddr())
+	return retry(ctx, c.admins[i].Conn().FlushWithContext)
 }
 
 func (c *cluster) close() {

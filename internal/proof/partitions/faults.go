@@ -21,10 +21,11 @@ const (
 	Together  Heal = "together"  // all at once
 	Staggered Heal = "staggered" // each direction of each connection at a moment of its own, as TCP retransmits
 	Reset     Heal = "reset"     // all are closed with the bytes that they hold, and the servers dial again
+	Kill      Heal = "kill"      // the server is killed instead of cut off, and starts again
 )
 
 // Heals returns all orders.
-func Heals() []Heal { return []Heal{RaftLast, Together, Staggered, Reset} }
+func Heals() []Heal { return []Heal{RaftLast, Together, Staggered, Reset, Kill} }
 
 const (
 	raftLag      = 2 * time.Second
@@ -130,6 +131,9 @@ func (w *world) partition(ctx context.Context, f fault) (Partition, error) {
 	for _, r := range relays {
 		resumes = append(resumes, r.StallFlows(lags))
 	}
+	if f.heal == Kill {
+		w.servers[cut].Kill()
+	}
 	p.Deposed = w.awaitElections(ctx, cut, led)
 	if f.reconnect {
 		for _, l := range w.loads {
@@ -146,10 +150,13 @@ func (w *world) partition(ctx context.Context, f fault) (Partition, error) {
 	}
 	p.Healed = w.now()
 	for i, r := range relays {
-		if f.heal == Reset {
+		if f.heal == Reset || f.heal == Kill {
 			r.Set(natstest.Carrying)
 		}
 		resumes[i]()
+	}
+	if f.heal == Kill {
+		return p, w.restart(ctx, cut)
 	}
 	p.Windows, err = w.prober.windows(ctx, w.loads, healingTime)
 	return p, errors.Join(err, ctx.Err())

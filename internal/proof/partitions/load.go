@@ -21,11 +21,14 @@ const (
 	Fenced       Workload = "fenced"       // the same with tokens, while they take over from each other
 	Uniques      Workload = "uniques"      // writers that contend for a few unique values
 	Transactions Workload = "transactions" // the same writers, with transactions over a few rows
+	Names        Workload = "names"        // sessions that contend for a few held rows
 	Appends      Workload = "appends"      // appends and fences through nova servers
 )
 
 // Workloads returns all workloads.
-func Workloads() []Workload { return []Workload{Registers, Fenced, Uniques, Transactions, Appends} }
+func Workloads() []Workload {
+	return []Workload{Registers, Fenced, Uniques, Transactions, Names, Appends}
+}
 
 // leastServer has the first release of nats-server for each workload that does not run on all.
 var leastServer = map[Workload]natstest.Version{Fenced: "2.12.0", Uniques: natstest.V212, Transactions: natstest.V212}

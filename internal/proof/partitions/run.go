@@ -16,6 +16,8 @@
 //     They call Put, Create, Update, Delete and Mutate, and swap or move values in batches and plans. The bucket's
 //     duplicate window is 32 s, so the claims of those values change every 20 s. It needs nats-server 2.12.1.
 //   - transactions: The same clients read two or three rows in a transaction, and write up to two of them.
+//     Some come in bursts that read one shared row, so that their batches are joined.
+//   - names: Four sessions contend for six names with Hold. No name may have two holders, or be stranded at the end.
 //   - appends: Appends with and without a match, Tail and Fence, through three nova servers.
 //
 // HEAL selects how a partition ends:
@@ -24,6 +26,7 @@
 //   - together: All connections resume at once.
 //   - staggered: Each direction of each connection resumes at a moment of its own.
 //   - reset: The connections are closed, and the servers dial again.
+//   - kill: The server is killed, and starts again after the elections.
 //
 // By default the workloads run side by side, and the partitions cycle through the heals. The second tier has a short
 // run.
@@ -210,6 +213,8 @@ func (w *world) newLoad(name Workload) load {
 		return &appends{now: w.now}
 	case Uniques:
 		return &uniques{now: w.now, bucket: string(name)}
+	case Names:
+		return &names{now: w.now, bucket: string(name)}
 	case Transactions:
 		return &transactions{now: w.now, bucket: string(name)}
 	}
@@ -281,7 +286,11 @@ func (w *world) judge(ctx context.Context, name Workload, l load) (Verdict, erro
 	for _, c := range h.Calls {
 		v.Outcomes[c.Outcome]++
 	}
-	v.Findings = judge.Check(h, patience)
+	if n, ok := l.(*names); ok {
+		v.Findings = n.overlaps
+	} else {
+		v.Findings = judge.Check(h, patience)
+	}
 	return v, nil
 }
 

@@ -3,6 +3,7 @@ package partitions
 import (
 	"context"
 	"math/rand/v2"
+	"sync"
 	"time"
 
 	"github.com/typedfold/fold"
@@ -19,9 +20,28 @@ func (t *transactions) pace() pace {
 	}}
 }
 
-// transact reads two or three rows, and writes none, one or two of them.
-func (n contender) transact(ctx context.Context, c *judge.Call, r *rand.Rand) error {
-	rows, writes := r.Perm(2 * rowsPerTenant)[:2+r.IntN(2)], r.IntN(3)
+// transactionsPerBurst is how rarely a transaction comes with others.
+const transactionsPerBurst = 6
+
+// call makes some transactions at once, which each write another row and read the same one.
+func (t *transactions) call(ctx context.Context, client int, verb judge.Verb, r *rand.Rand) (last *judge.Call) {
+	if verb != judge.Transact || r.IntN(transactionsPerBurst) != 0 {
+		return t.uniques.call(ctx, client, verb, r)
+	}
+	var all sync.WaitGroup
+	defer all.Wait()
+	rows := r.Perm(2 * rowsPerTenant)
+	for _, row := range rows[1 : 1+burstSize] {
+		own := rand.New(rand.NewPCG(r.Uint64(), 0))
+		c := t.begin(t.clientName(client), verb, own)
+		all.Go(func() { t.finish(c, t.clients[client].transact(ctx, c, own, []int{row, rows[0]}, 1)) })
+		last = c
+	}
+	return last
+}
+
+// transact reads some rows, and writes the first few of them.
+func (n contender) transact(ctx context.Context, c *judge.Call, r *rand.Rand, rows []int, writes int) error {
 	declines := writes == 0 && r.IntN(2) == 0
 	var batch *fold.Batch
 	err := n.inTransaction(ctx, func(ctx context.Context, b *fold.Batch) error {

@@ -16,7 +16,7 @@ import (
 	"github.com/typedfold/fold/internal/proof/partitions/judge"
 	contestedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/contested/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/contested/v1/contestedv1fold"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/natskv"
 )
 
@@ -133,7 +133,7 @@ func (u *uniques) call(ctx context.Context, client int, verb judge.Verb, r *rand
 // perform makes a call on a random row, and on a second one if the verb writes two.
 func (n contender) perform(ctx context.Context, c *judge.Call, r *rand.Rand) error {
 	if c.Verb == judge.Transact {
-		return n.transact(ctx, c, r)
+		return n.transact(ctx, c, r, r.Perm(2 * rowsPerTenant)[:2+r.IntN(2)], r.IntN(3))
 	}
 	order := r.Perm(2 * rowsPerTenant)
 	key, otherKey := serviceKey(order[0]), serviceKey(order[1])

@@ -16,7 +16,7 @@ import (
 	lf "github.com/typedfold/fold/examples/ledger/gen/ledger/v1/ledgerv1fold"
 	"github.com/typedfold/fold/internal/follow/condition"
 	"github.com/typedfold/fold/internal/row/rowcodec"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 	"github.com/typedfold/fold/internal/testkit"

@@ -22,7 +22,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	pb "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1"
 	tf "github.com/typedfold/fold/internal/testkit/foldtest/gen/tally/v1/tallyv1fold"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
@@ -221,7 +221,7 @@ func (w *world) project(s store.Store, apply applyFunc, o runtime.ProjectionOpti
 }
 
 func options(version string, batch int) runtime.ProjectionOptions {
-	return runtime.ProjectionOptions{Version: version, Options: runtime.Options{Batch: runtime.BatchOptions{Max: batch}}}
+	return runtime.ProjectionOptions{Version: version, Batch: runtime.BatchOptions{Max: batch}}
 }
 
 // live returns a projection that has caught up, and checks it.

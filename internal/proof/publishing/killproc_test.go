@@ -9,6 +9,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -109,12 +110,7 @@ func (p *process) until(ctx context.Context, what string, ok func() bool) error 
 // reach waits until the node has reached or passed a step.
 func (p *process) reach(ctx context.Context, step string) error {
 	return p.until(ctx, "step "+step, func() bool {
-		for _, s := range p.steps {
-			if s == step {
-				return true
-			}
-		}
-		return false
+		return slices.Contains(p.steps, step)
 	})
 }
 

@@ -52,8 +52,8 @@ func TestAFenceOutlastsTime(t *testing.T) {
 			return s
 		}
 		append := func(n *plane.Node, token string) (sequencer.Result, error) {
-			one := sequencer.Append{Records: []nova.Record{{Body: []byte(token)}}}
-			one.Token = token
+			one := sequencer.Append{Records: []nova.Record{{Body: []byte(token)}},
+				Token: token}
 			return s(n).Append(testkit.Within(t, bound), one)
 		}
 		_, err := s(a).Fence(testkit.Within(t, bound), "old")

@@ -38,6 +38,8 @@ func bubble(t *testing.T, f func(t *testing.T)) {
 type host struct {
 	dir string
 	log *testkit.Log
+	// users may be nil. A client without credentials is the first of them.
+	users []*server.User
 
 	mu  sync.Mutex
 	srv *server.Server
@@ -45,9 +47,13 @@ type host struct {
 
 func (h *host) start(t *testing.T) {
 	t.Helper()
-	srv, err := server.NewServer(&server.Options{
+	options := &server.Options{
 		ServerName: "virtual", DontListen: true, NoSigs: true, NoLog: true, JetStream: true, StoreDir: h.dir,
-	})
+	}
+	if len(h.users) > 0 {
+		options.Users, options.NoAuthUser = h.users, h.users[0].Username
+	}
+	srv, err := server.NewServer(options)
 	testkit.Must(t, err)
 	if h.log == nil {
 		h.log = testkit.NewLog(t, "nats-server")

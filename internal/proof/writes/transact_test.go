@@ -16,7 +16,7 @@ import (
 	billingv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/billing/v1"
 	billing "github.com/typedfold/fold/internal/testkit/foldtest/gen/billing/v1/billingv1fold"
 	"github.com/typedfold/fold/internal/testkit/natstest"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
 )
@@ -204,4 +204,24 @@ func TestFormatOfChecks(t *testing.T) {
 		t.Errorf("with %d rows: got %v, want a *BatchSizeError", len(many), err)
 	}
 	testkit.Must(t, w.change(ctx, many[1:], writeLast))
+}
+
+// Before 2.12.14 and 2.14.4, a server may skip one of two checks of absent keys that have the same length.
+func TestServersCheckEachAbsentRowOrRefuse(t *testing.T) {
+	natstest.EachVersion(t, func(t *testing.T, v natstest.Version) {
+		if !v.AtLeast(12) {
+			return
+		}
+		t.Parallel()
+		ctx := testkit.Context(t)
+		w := newTeller(t, testkit.Value(natstest.Connect(natstest.NewProcess(t, v, "").URL())), 1)
+		writeFirst := func(a []*billingv1.Account) []*billingv1.Account { return a[:1] }
+		testkit.Must(t, w.change(ctx, []string{"a", "b", "cc"}, writeFirst))
+
+		err := w.change(ctx, []string{"a", "b", "c"}, writeFirst)
+		isAffected := v == natstest.V212 || v == natstest.V214
+		if errors.Is(err, kv.ErrUnsupported) != isAffected || (err != nil && !isAffected) {
+			t.Errorf("got %v, want a refusal: %t", err, isAffected)
+		}
+	})
 }

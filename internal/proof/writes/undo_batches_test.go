@@ -16,7 +16,7 @@ import (
 	gatewayv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/gateway/v1"
 	gw "github.com/typedfold/fold/internal/testkit/foldtest/gen/gateway/v1/gatewayv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
 

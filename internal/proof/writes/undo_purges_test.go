@@ -13,7 +13,7 @@ import (
 	foldtestv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1"
 	ft "github.com/typedfold/fold/internal/testkit/foldtest/gen/foldtest/v1/foldtestv1fold"
 	"github.com/typedfold/fold/internal/testkit/rig"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 )
@@ -194,32 +194,25 @@ func TestRevertWithAnEndReportsPurgedRows(t *testing.T) {
 
 // The node never receives the marker, since the artifact's cursor is past it.
 func TestArtifactLeavesNoPurgedValueInTheJournal(t *testing.T) {
-	for _, byAudit := range []bool{false, true} {
-		rig.WithExpiring(t, 1, rig.ByAge, func(e *rig.Expiring) {
-			healthy := e.Node(e.TempDir(), "Route", runtime.RepairOptions{})
-			n := newUndoNode(e.T, rig.Backends[0], rig.ByAge)
-			n.log, n.o.Repair = e.Bucket, runtime.RepairOptions{Mode: runtime.RepairContinue, Source: e.Source()}
-			n.start().set("a=secret", "b=1")
-			n.Close(e.T)
-			_, err := e.Bucket.Delete(e.Context(), "route.t.a", kv.DeleteOptions{Purge: true})
-			testkit.Must(e, err)
-			e.Pass(2 * time.Minute)
-			n.write("c=1")
-			if byAudit {
-				n.start()
-				healthy.Export("healthy")
-			} else {
-				healthy.Export("healthy")
-				n.start()
-			}
-			e.Pass(time.Minute)
-			rig.WantText(e.T, "rows", n.rows(), "b=1 c=1")
-			n.Close(e.T)
-			if bytes.Contains(n.journal(), []byte("secret")) {
-				e.Errorf("by an audit %v: the value is still in the files", byAudit)
-			}
-		})
-	}
+	rig.WithExpiring(t, 1, rig.ByAge, func(e *rig.Expiring) {
+		healthy := e.Node(e.TempDir(), "Route", runtime.RepairOptions{})
+		n := newUndoNode(e.T, rig.Backends[0], rig.ByAge)
+		n.log, n.o.Repair = e.Bucket, runtime.RepairOptions{Mode: runtime.RepairContinue, Source: e.Source()}
+		n.start().set("a=secret", "b=1")
+		n.Close(e.T)
+		_, err := e.Bucket.Delete(e.Context(), "route.t.a", kv.DeleteOptions{Purge: true})
+		testkit.Must(e, err)
+		e.Pass(2 * time.Minute)
+		n.write("c=1")
+		healthy.Export("healthy")
+		n.start()
+		e.Pass(time.Minute)
+		rig.WantText(e.T, "rows", n.rows(), "b=1 c=1")
+		n.Close(e.T)
+		if bytes.Contains(n.journal(), []byte("secret")) {
+			e.Error("the value is still in the files")
+		}
+	})
 }
 
 // To delete an evicted row, a revert first puts it again. Another writer's put of the same value is not that put.

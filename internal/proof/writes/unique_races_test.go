@@ -199,6 +199,34 @@ func TestThePutsOfABusyRowNeedNoCondition(t *testing.T) {
 	})
 }
 
+// The check of a batch leaves out the rows that it writes. If the batch fails, one of those may still have the value.
+func TestAFailedBatchReservesNoValueForLaterPuts(t *testing.T) {
+	inWorld(t, "", func(w *world) {
+		busy, other, ctx := w.node(), w.node(), w.Context()
+		testkit.Value(busy.Put(ctx, row("busy", "v")))
+		b := busy.NewBatch()
+		busy.PutIn(b, row("busy", "v"))
+		busy.UpdateIn(b, row("next"), testkit.Value(busy.Put(ctx, row("next"))))
+
+		// The batch misses the row twice, and then looks for the end of the value's chain.
+		send, result := busy.hold(func() error { return b.Commit(ctx) })
+		for _, next := range []string{subject("busy"), "$KV.test._fold.check.u"} {
+			testkit.Value(other.Put(ctx, row("busy", "v")))
+			sendEarlier := send
+			send, _ = busy.holdAt(next, func() error { sendEarlier(); time.Sleep(time.Minute); return nil })
+		}
+		testkit.Value(other.Put(ctx, row("busy")))
+		testkit.Value(other.Put(ctx, row("next", "v")))
+		send()
+		if err := <-result; !errors.Is(err, fold.ErrConflict) {
+			w.Fatalf("the batch: got %v, want a conflict", err)
+		}
+
+		wantDuplicate(w, "a put of the busy row", errOf(busy.Put(ctx, row("busy", "v"))))
+		w.wantTenants("v", "busy", "next")
+	})
+}
+
 func TestAFreedValueCanBeTakenAtOnce(t *testing.T) {
 	inWorld(t, "", func(w *world) {
 		writers := []looked.ServiceWriter{w.node().ServiceWriter, w.node().ServiceWriter, w.writer().ServiceWriter}

@@ -1,25 +1,26 @@
 package writes
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/typedfold/fold"
-	"github.com/typedfold/fold/internal/fold/unique"
 	"github.com/typedfold/fold/internal/nats/natsperm"
 	"github.com/typedfold/fold/internal/testkit"
 	lookedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/looked/v1"
 	looked "github.com/typedfold/fold/internal/testkit/foldtest/gen/looked/v1/lookedv1fold"
+	"github.com/typedfold/fold/runtime/kv"
 )
 
 // plant stores a row as another client does.
@@ -27,9 +28,9 @@ func (w *world) plant(r *lookedv1.Service) {
 	testkit.Value(w.js.Publish(w.Context(), subject(r.Tenant), testkit.Value(proto.Marshal(r))))
 }
 
-// makeLarge gives the bucket more messages than a writer lists.
+// makeLarge gives the bucket many messages.
 func (w *world) makeLarge() {
-	for i := range unique.MaxListed {
+	for i := range 10_000 {
 		testkit.Must(w, w.js.Conn().Publish("$KV.test.other", nil))
 		if i%1000 == 0 {
 			testkit.Value(w.js.Publish(w.Context(), "$KV.test.other", nil))
@@ -86,18 +87,144 @@ func TestFormatOfTheQuestion(t *testing.T) {
 	})
 }
 
-func TestAWriterThatCannotSeeTheTableSaysSoAndFindsRecentValues(t *testing.T) {
+// plantMany stores rows with the values v0, v1 and so on.
+func (w *world) plantMany(rows int) {
+	for i := range rows {
+		r := row(fmt.Sprint("t", i), fmt.Sprint("v", i))
+		testkit.Must(w, w.js.Conn().Publish(subject(r.Tenant), testkit.Value(proto.Marshal(r))))
+		if i%1000 == 0 || i == rows-1 {
+			w.plant(r)
+		}
+	}
+}
+
+func putWithin(w *world, limit time.Duration, writer looked.ServiceWriter, r *lookedv1.Service) error {
+	ctx, cancel := context.WithTimeout(w.Context(), limit)
+	defer cancel()
+	return errOf(writer.Put(ctx, r))
+}
+
+func TestALargeTableIsListedOnceForCallsThatGiveUp(t *testing.T) {
 	inWorld(t, "", func(w *world) {
-		w.makeLarge()
-		var log testkit.Log
-		n := w.node(scopedTo("new"), fold.Logger(slog.New(slog.NewTextHandler(&log, nil))))
-		testkit.Value(w.node(scopedTo("old")).Put(w.Context(), row("old", "v")))
-		wantDuplicate(w, "a recent value", errOf(n.Put(w.Context(), row("new", "v"))))
-		testkit.Value(n.Put(w.Context(), row("new", "w")))
-		if got := strings.Count(log.String(), "unique values are checked only"); got != 1 {
-			w.Errorf("the log has %d warnings, want 1:\n%s", got, log.String())
+		w.plantMany(10_500)
+		writer := w.writer()
+		send, result := writer.holdAt("$JS.API.CONSUMER.CREATE", func() error {
+			return putWithin(w, 100*time.Millisecond, writer.ServiceWriter, row("new", "v0"))
+		})
+		err := <-result
+		if !errors.Is(err, fold.ErrNotWritten) || !strings.Contains(fold.Hint(err), "AllowDuplicates") {
+			w.Errorf("got %v with the hint %q, want ErrNotWritten and AllowDuplicates", err, fold.Hint(err))
+		}
+
+		send()
+		time.Sleep(time.Second)
+		writer.requests()
+		for _, value := range []string{"v0", "v10499"} {
+			wantDuplicate(w, value, errOf(writer.Put(w.Context(), row("new", value))))
+		}
+		if bytes.Contains(writer.sent.Bytes(), []byte("CONSUMER.CREATE")) {
+			w.Error("the table was listed again")
+		}
+		testkit.Value(writer.Put(w.Context(), row("new", "free")))
+	})
+}
+
+func TestASilentNodeCostsHalfOfOneDeadline(t *testing.T) {
+	inWorld(t, "", func(w *world) {
+		w.plant(row("old", "v"))
+		testkit.Value(w.js.Conn().SubscribeSync(natsperm.ExportAsk("test") + "*"))
+		testkit.Must(w, w.js.Conn().Flush())
+
+		const limit = 900 * time.Millisecond
+		writer, began := w.writer().ServiceWriter, time.Now()
+		wantDuplicate(w, "the first put", putWithin(w, limit, writer, row("new", "v")))
+		testkit.Must(w, putWithin(w, limit, writer, row("new", "w")))
+		if took := time.Since(began); took < limit/3 || took > limit*2/3 {
+			w.Errorf("two puts took %v of virtual time, want about %v", took, limit/2)
 		}
 	})
+}
+
+func TestASlowNodeIsAskedAgain(t *testing.T) {
+	inWorld(t, "", func(w *world) {
+		testkit.Value(w.js.Conn().Subscribe(natsperm.ExportAsk("test")+"*", func(m *nats.Msg) {
+			time.Sleep(200 * time.Millisecond)
+			_ = m.Respond([]byte(`{"taken":[true]}`)) // the last put shows a failure
+		}))
+		testkit.Must(w, w.js.Conn().Flush())
+
+		writer := w.writer().ServiceWriter
+		testkit.Must(w, putWithin(w, 300*time.Millisecond, writer, row("hasty", "v")))
+		time.Sleep(100 * time.Millisecond)
+		wantDuplicate(w, "a put that has time", putWithin(w, time.Second, writer, row("patient", "w")))
+	})
+}
+
+// In the first seconds of an epoch, each value needs a claim in the last one too.
+func TestManyValuesDoNotWaitForTheLastEpoch(t *testing.T) {
+	inWorld(t, "", func(w *world) {
+		n := w.node()
+		w.sleepUntil(109 * time.Second)
+		b, began := n.NewBatch(), time.Now()
+		for i := range 20 {
+			n.CreateIn(b, row(fmt.Sprint("t", i), fmt.Sprint("v", i)))
+		}
+		testkit.Must(w, b.Commit(w.Context()))
+		if took := time.Since(began); took > time.Second {
+			w.Errorf("the batch took %v of virtual time, want no wait", took)
+		}
+		wantDuplicate(w, "a later put", errOf(w.writer().Put(w.Context(), row("new", "v7"))))
+	})
+}
+
+func TestABatchAboveTheLimitReservesNothing(t *testing.T) {
+	inWorld(t, "", func(w *world) {
+		n := w.node()
+		b := n.NewBatch()
+		for i := range kv.MaxBatch + 1 {
+			n.CreateIn(b, row(fmt.Sprint("t", i), fmt.Sprint("v", i), fmt.Sprint("w", i)))
+		}
+		if err := b.Commit(w.Context()); !errors.As(err, new(*kv.BatchSizeError)) {
+			w.Errorf("got %v, want a *BatchSizeError", err)
+		}
+		if got := w.messages(); len(got) != 0 {
+			w.Errorf("the bucket has %d messages, want none", len(got))
+		}
+	})
+}
+
+// The server removes an expired row some time after the nodes have. The planted row stands for one that has taken the
+// value in between.
+func TestALateRenewalChecksItsValues(t *testing.T) {
+	const ttl = time.Minute
+	type hold struct {
+		looked.ServiceWriter
+		rev fold.Rev[looked.ServiceKey]
+	}
+	for name, renew := range map[string]func(context.Context, hold) error{
+		"Put":    func(ctx context.Context, h hold) error { return errOf(h.Put(ctx, row("held", "v"))) },
+		"Update": func(ctx context.Context, h hold) error { return errOf(h.Update(ctx, row("held", "v"), h.rev)) },
+		"Mutate": func(ctx context.Context, h hold) error {
+			keep := func(r *lookedv1.Service, _ bool) (*lookedv1.Service, error) { return r, nil }
+			return errOf(h.Mutate(ctx, key("held"), keep))
+		},
+	} {
+		for _, left := range []time.Duration{ttl / 2, 2 * time.Second} {
+			inWorld(t, fmt.Sprint(name, " with ", left, " left"), func(w *world) {
+				w.configure(func(c *jetstream.StreamConfig) { c.AllowMsgTTL, c.MaxMsgsPerSubject = true, 1 })
+				h := hold{ServiceWriter: w.node().With(fold.WithTTL(ttl)).Service.ServiceWriter}
+				h.rev = testkit.Value(h.Put(w.Context(), row("held", "v")))
+				w.plant(row("other", "v"))
+				time.Sleep(ttl - left)
+				err := renew(w.Context(), h)
+				if left < ttl/2 {
+					wantDuplicate(w, "the renewal", err)
+				} else if err != nil {
+					w.Errorf("got %v, want an existing duplicate to stay editable", err)
+				}
+			})
+		}
+	}
 }
 
 func TestANodeThatIsStuckInAHookFindsAnOldValue(t *testing.T) {
@@ -199,6 +326,37 @@ func TestRowsThatWereJustCreatedAreWrittenWithoutAWait(t *testing.T) {
 	})
 }
 
+// Each round is like a test with fixtures, in a process of its own.
+func TestValuesThatWereJustFreedCauseNoWait(t *testing.T) {
+	inWorld(t, "", func(w *world) {
+		w.configure(func(c *jetstream.StreamConfig) { c.MaxMsgsPerSubject = 1 })
+		for round := range 3 {
+			n := w.node()
+			ctx, cancel := context.WithTimeout(w.Context(), time.Second)
+			for i := range 60 {
+				tenant := fmt.Sprint("t", round, "x", i)
+				testkit.Must(w, errOf(n.Create(ctx, row(tenant, fmt.Sprint("a", i), fmt.Sprint("b", i)))))
+			}
+			n.requests()
+			for i := range 60 {
+				tenant := fmt.Sprint("t", round, "x", i)
+				if i%2 == 0 {
+					testkit.Must(w, n.Delete(ctx, key(tenant)))
+				} else {
+					testkit.Must(w, errOf(n.Put(ctx, row(tenant))))
+				}
+			}
+			cancel()
+			if got := len(n.requests()); got > 70 {
+				w.Errorf("60 writes that free values have sent %d requests, want about one each", got)
+			}
+			if round == 1 { // the others store their receipts in a pause
+				testkit.Must(w, n.Close())
+			}
+		}
+	})
+}
+
 func TestAWriterWithoutANodeNoticesANewBucket(t *testing.T) {
 	inWorld(t, "", func(w *world) {
 		writer, ctx := w.writer(), w.Context()
@@ -208,7 +366,6 @@ func TestAWriterWithoutANodeNoticesANewBucket(t *testing.T) {
 		testkit.Must(w, w.js.DeleteStream(ctx, "KV_test"))
 		testkit.Value(w.js.CreateStream(ctx, config))
 		testkit.Value(w.writer().Put(ctx, row("old", "v")))
-		time.Sleep(20 * time.Second)
 		wantDuplicate(w, "the put", errOf(writer.Put(ctx, row("new", "v"))))
 	})
 }

@@ -65,8 +65,9 @@ func (w *world) sleepUntil(age time.Duration) { time.Sleep(time.Until(w.created.
 // link is the way from a client to the server. It can hold a row's message back.
 type link struct {
 	mu sync.Mutex
-	// caught, if not nil, gets a function that sends the next message of a row.
+	// caught, if not nil, gets a function that sends the next message whose subject begins with wanted.
 	caught chan func()
+	wanted string
 	sent   bytes.Buffer
 }
 
@@ -74,7 +75,7 @@ func (l *link) write(c net.Conn, p []byte) (int, error) {
 	l.mu.Lock()
 	l.sent.Write(p)
 	caught := l.caught
-	if !bytes.Contains(p, []byte("PUB "+rowSubjects)) {
+	if !bytes.Contains(p, []byte("PUB "+l.wanted)) {
 		caught = nil
 	} else {
 		l.caught = nil
@@ -91,16 +92,21 @@ func (l *link) write(c net.Conn, p []byte) (int, error) {
 
 // hold begins a write, and returns once it has sent a row, which has not arrived. send delivers that.
 func (l *link) hold(write func() error) (send func(), result <-chan error) {
+	return l.holdAt(rowSubjects, write)
+}
+
+// holdAt is hold for a message whose subject has a prefix.
+func (l *link) holdAt(prefix string, write func() error) (send func(), result <-chan error) {
 	caught, done := make(chan func(), 1), make(chan error, 1)
 	l.mu.Lock()
-	l.caught = caught
+	l.caught, l.wanted = caught, prefix
 	l.mu.Unlock()
 	go func() { done <- write() }()
 	select {
 	case send = <-caught:
 		return send, done
 	case err := <-done:
-		done <- errors.Join(errors.New("the write has sent no row"), err)
+		done <- errors.Join(errors.New("the write has sent nothing to "+prefix), err)
 		return func() {}, done
 	}
 }
@@ -145,12 +151,13 @@ func (w *world) node(opts ...fold.Option) *node {
 type writer struct {
 	*link
 	looked.ServiceWriter
+	bucket *natskv.Bucket
 }
 
 func (w *world) writer() *writer {
 	l, nc := w.connect()
 	b := testkit.Value(natskv.Bind(w.Context(), testkit.Value(jetstream.New(nc)), "test", natskv.BucketConfig{}))
-	return &writer{l, looked.NewServiceWriter(b)}
+	return &writer{l, looked.NewServiceWriter(b), b}
 }
 
 // row returns the row of a tenant, with some unique values.

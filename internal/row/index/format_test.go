@@ -14,7 +14,6 @@ import (
 	"github.com/typedfold/fold/internal/row/rowcodec"
 	"github.com/typedfold/fold/internal/sys/casefold"
 	"github.com/typedfold/fold/internal/testkit"
-	"github.com/typedfold/fold/runtime/store"
 )
 
 // tableWith compiles a table that has one index.
@@ -48,7 +47,7 @@ func entriesOf(t *testing.T, x *Table, text string) string {
 
 	m := x.codec.Message.New().Interface()
 	testkit.Must(t, prototext.Unmarshal([]byte(`a: "x" b: "y" `+text), m))
-	row := rowcodec.Row{Exists: true, Record: store.Record{Value: testkit.Value(proto.Marshal(m))}}
+	row := rowcodec.Row{Exists: true, Value: testkit.Value(proto.Marshal(m))}
 
 	var set entrySet
 	x.entries(&set, new(rowcodec.Scratch), "row.x.y", &row)

@@ -110,7 +110,7 @@ func (t *Twins) Among(op *kv.BatchOp) (twins []Twin) {
 // searches yields a search for each entry of op's row that may have twins.
 func (t *Twins) searches(op *kv.BatchOp) iter.Seq[*twinSearch] {
 	return func(yield func(*twinSearch) bool) {
-		row := rowcodec.Row{Exists: true, Record: store.Record{Value: op.Value, ContentType: op.Put.ContentType}}
+		row := rowcodec.Row{Exists: true, Value: op.Value, ContentType: op.Put.ContentType}
 		t.table.entries(&t.set, &t.scratch, op.Key, &row)
 		for i := range t.set.len() {
 			if search, ok := t.table.searchFor(t.set.at(i)); ok && !yield(&search) {

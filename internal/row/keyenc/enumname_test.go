@@ -4,7 +4,6 @@ import (
 	"errors"
 	"testing"
 
-	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protodesc"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/descriptorpb"
@@ -35,10 +34,10 @@ func TestEnumNameOfAlias(t *testing.T) {
 		return &descriptorpb.EnumValueDescriptorProto{Name: &name, Number: &n}
 	}
 	e := testkit.Value(protodesc.NewFile(&descriptorpb.FileDescriptorProto{
-		Name: proto.String("alias.proto"), Syntax: proto.String("proto2"),
+		Name: new("alias.proto"), Syntax: new("proto2"),
 		EnumType: []*descriptorpb.EnumDescriptorProto{{
-			Name: proto.String("Alias"), Value: []*descriptorpb.EnumValueDescriptorProto{value("A", 0), value("B", 1), value("C", 1)},
-			Options: &descriptorpb.EnumOptions{AllowAlias: proto.Bool(true)},
+			Name: new("Alias"), Value: []*descriptorpb.EnumValueDescriptorProto{value("A", 0), value("B", 1), value("C", 1)},
+			Options: &descriptorpb.EnumOptions{AllowAlias: new(true)},
 		}},
 	}, nil)).Enums().Get(0)
 	if n, err := ParseEnumName(e, "B"); n != 1 || err != nil {

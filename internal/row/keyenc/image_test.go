@@ -39,12 +39,12 @@ func images() []Image {
 var names = func() protoreflect.EnumDescriptor {
 	values := []*descriptorpb.EnumValueDescriptorProto{}
 	for i, name := range []string{"ON", "OFF", "a0", "pa1"} {
-		values = append(values, &descriptorpb.EnumValueDescriptorProto{Name: &name, Number: proto.Int32(int32(i*i - i))})
+		values = append(values, &descriptorpb.EnumValueDescriptorProto{Name: &name, Number: new(int32(i*i - i))})
 	}
 	values[0].Number = proto.Int32(-7)
 	return testkit.Value(protodesc.NewFile(&descriptorpb.FileDescriptorProto{
-		Name: proto.String("names.proto"), Syntax: proto.String("proto2"),
-		EnumType: []*descriptorpb.EnumDescriptorProto{{Name: proto.String("Names"), Value: values}},
+		Name: new("names.proto"), Syntax: new("proto2"),
+		EnumType: []*descriptorpb.EnumDescriptorProto{{Name: new("Names"), Value: values}},
 	}, nil)).Enums().Get(0)
 }()
 
@@ -265,7 +265,7 @@ func TestImagesAtIntegerBounds(t *testing.T) {
 		}
 		re := compiled(m)
 		for _, bits := range []int{7, 8, 31, 32, 63, 64} {
-			for d := uint64(0); d < 5; d++ {
+			for d := range uint64(5) {
 				u := uint64(1)<<bits + d - 2
 				for _, token := range []string{
 					num(u), decimal(u), hexNum(u), num(int64(u)), decimal(int64(u)), hexNum(int64(u)), "-" + decimal(u),

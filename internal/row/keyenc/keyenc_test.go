@@ -213,7 +213,7 @@ func TestRoundTripIntegerEdges(t *testing.T) {
 		roundTrip(t, int32(u), AppendInt[int32], ParseInt[int32])
 		roundTrip(t, int32(u), AppendHexInt[int32], ParseHexInt[int32])
 	}
-	for d := uint64(0); d < 3; d++ {
+	for d := range uint64(3) {
 		for _, p := range powersOf10 {
 			check(p + d - 1)
 			check(-(p + d - 1))
@@ -262,7 +262,7 @@ func TestRoundTripTail(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := strings.Join(rapid.SliceOfN(anyString(), 1, 4).Draw(t, "parts"), "/")
 		tokens := tail(s)
-		for _, token := range strings.Split(tokens, ".") {
+		for token := range strings.SplitSeq(tokens, ".") {
 			if !InImage(EncESC, KindTail, token) {
 				t.Fatalf("%q: tokens %q", s, tokens)
 			}

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/typedfold/fold/internal/row/rowcodec"
+	"github.com/typedfold/fold/internal/row/schema"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -49,6 +50,14 @@ func isServed(g store.Getter, key string, it store.Iterator) (bool, error) {
 	}
 	lastGood, err := layout.Accepted(g, key)
 	return lastGood != nil, err
+}
+
+// ConflictWithPeer is schema.Conflict for a table whose values g has. A store that can't be read has no JSON names.
+func ConflictWithPeer(ctx context.Context, g store.Getter, c *rowcodec.Table, peer string) (schema.LineChange, bool) {
+	return schema.Conflict(peer, c.Schema.Record()+c.Schema.FieldRecord(), func(name string) bool {
+		isUsed, _ := storesText(ctx, g, c, []byte(`"`+name+`"`))
+		return isUsed
+	})
 }
 
 // LoadLost returns the record rowcodec.MetaLost of a table's message, or 0.

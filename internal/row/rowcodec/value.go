@@ -109,6 +109,9 @@ func contentTypeOf(c foldv1.Codec) string {
 	return contentTypeProto
 }
 
+// WritesJSON reports whether the table's writers store JSON.
+func (c *Table) WritesJSON() bool { return contentTypeOf(c.Schema.Codec) == contentTypeJSON }
+
 // payloadField returns the one field of a table's message that is not in its key.
 func payloadField(t *schema.Table, md protoreflect.MessageDescriptor) protoreflect.FieldDescriptor {
 	inKey := map[protoreflect.FieldNumber]bool{}

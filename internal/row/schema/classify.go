@@ -123,7 +123,7 @@ func ClassifyStored(oldRecord, newRecord string, uses func(jsonName string) bool
 	before, after := parseLines(oldRecord), parseLines(newRecord)
 	if before.bare() && newRecord != "" {
 		return Verdict{Class: Refold, AgedOut: after.drops(), Changes: []LineChange{{
-			Change: Change{Name: lineMessage, New: after.values[lineMessage]}, InNew: true, Class: Refold,
+			Name: lineMessage, New: after.values[lineMessage], InNew: true, Class: Refold,
 			Reason: "the table is new to this store",
 		}}}
 	}
@@ -137,7 +137,7 @@ func ClassifyStored(oldRecord, newRecord string, uses func(jsonName string) bool
 		if slices.ContainsFunc(v.Changes, func(c LineChange) bool { return c.Name == name }) {
 			continue
 		}
-		l := LineChange{Change: Change{Name: name, Old: before.values[name], New: after.values[name]}}
+		l := LineChange{Name: name, Old: before.values[name], New: after.values[name]}
 		l.InOld, l.InNew = before.has(name), after.has(name)
 		twice := before.twice[name] || after.twice[name]
 		if l.Old == l.New && l.InOld == l.InNew && !twice || name == lineExplicitESC && len(before.types) == 0 {
@@ -148,7 +148,7 @@ func ClassifyStored(oldRecord, newRecord string, uses func(jsonName string) bool
 	}
 	v.Changes = append(v.Changes, fields...)
 	if uses != nil && before.types[typeUnknownNames] == nil && after.types[typeUnknownNames] != nil {
-		v.Changes = append(v.Changes, LineChange{Change: Change{Name: "unknown enum names", New: "numbered"}, InNew: true, Class: Refold,
+		v.Changes = append(v.Changes, LineChange{Name: "unknown enum names", New: "numbered", InNew: true, Class: Refold,
 			Reason: "an older version may have read unknown enum names in JSON values as unset"})
 	}
 	for _, l := range v.Changes {
@@ -157,6 +157,24 @@ func ClassifyStored(oldRecord, newRecord string, uses func(jsonName string) bool
 	unchecked := before.has(lineAgain) && before.values[lineAgain] != AgainRefold
 	v.AgedOut = after.drops() && (!before.drops() || unchecked)
 	return v
+}
+
+// Conflict returns a change for which two programs can't both read a table's rows. It takes the arguments of
+// [ClassifyStored], and calls uses only if the records alone suggest a conflict.
+//
+// A change that is compatible in one direction is none, since one program may merely be older than the other, and lack
+// a new enum value. Nor are a bucket's name, which an option can replace, and lines that only another version knows.
+func Conflict(peer, own string, uses func(jsonName string) bool) (LineChange, bool) {
+	breaks := func(l LineChange) bool { return l.Class == Breaking && !l.Unknown && l.Name != "bucket" }
+	isBreaking := func(from, to string) bool { return slices.ContainsFunc(Classify(from, to).Changes, breaks) }
+	if !isBreaking(peer, own) || !isBreaking(own, peer) {
+		return LineChange{}, false
+	}
+	changes := ClassifyStored(peer, own, uses).Changes
+	if i := slices.IndexFunc(changes, breaks); i >= 0 {
+		return changes[i], true
+	}
+	return LineChange{}, false
 }
 
 // Names of record lines. Those that end in a space are followed by a name from the schema.

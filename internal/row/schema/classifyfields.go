@@ -62,7 +62,7 @@ func (c *fieldComparison) add(l LineChange) {
 }
 
 func (c *fieldComparison) field(owner string, f, g *member, class Class, reason, fix string) {
-	l := LineChange{Change: Change{Name: lineField + owner + " " + f.number, Old: f.String()}, InOld: true, Class: class, Reason: reason, fix: fix}
+	l := LineChange{Name: lineField + owner + " " + f.number, Old: f.String(), InOld: true, Class: class, Reason: reason, fix: fix}
 	if g != nil {
 		l.New, l.InNew = g.String(), true
 	}
@@ -88,7 +88,7 @@ func (c *fieldComparison) message(was, is string) {
 	}
 	for _, g := range news {
 		if g.label == "required" && olds.byNumber(g.number) == nil {
-			c.add(LineChange{Change: Change{Name: lineField + is + " " + g.number, New: g.String()}, InNew: true, Class: Refold,
+			c.add(LineChange{Name: lineField + is + " " + g.number, New: g.String(), InNew: true, Class: Refold,
 				Reason: "values without the field can't be decoded"})
 		}
 	}
@@ -193,12 +193,12 @@ func (c *fieldComparison) enum(was, is string) {
 	}
 	for _, w := range c.after.types[is] {
 		if c.json && c.after.types[typeUnknownNames] != nil && c.before.types[was].byName(w.name) == nil && c.uses != nil && c.uses(w.name) {
-			c.add(LineChange{Change: Change{Name: lineValue + is + " " + w.name, New: w.number}, InNew: true, Class: Refold,
+			c.add(LineChange{Name: lineValue + is + " " + w.name, New: w.number, InNew: true, Class: Refold,
 				Reason: "JSON values with this name were read as an unknown number"})
 		}
 	}
 	for _, v := range c.before.types[was] {
-		l := LineChange{Change: Change{Name: lineValue + was + " " + v.name, Old: v.number}, InOld: true, Class: Breaking,
+		l := LineChange{Name: lineValue + was + " " + v.name, Old: v.number, InOld: true, Class: Breaking,
 			fix: fmt.Sprintf("keep %s = %s; in enum %s", v.name, v.number, is)}
 		switch w := c.after.types[is].byName(v.name); {
 		case c.json && w == nil && (c.uses == nil || c.uses(v.name)):

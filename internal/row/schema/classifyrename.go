@@ -31,7 +31,7 @@ func renamedVars(before, after recordLines) map[string]string {
 // classifyRename classifies a key pattern in which only the names of variables changed. Keys don't contain those, so what
 // matters is whether each variable still belongs to the same field.
 func classifyRename(before, after recordLines, names map[string]string) LineChange {
-	l := LineChange{Change: Change{Name: lineKey, Old: before.values[lineKey], New: after.values[lineKey]}, InOld: true, InNew: true,
+	l := LineChange{Name: lineKey, Old: before.values[lineKey], New: after.values[lineKey], InOld: true, InNew: true,
 		Reason: "only names of variables changed, and keys don't contain them"}
 	var otherField, unchecked bool
 	for was, is := range names {

@@ -115,6 +115,11 @@ func (t *Table) Key() string {
 	return b.String()
 }
 
+// KeepsEvictedRows reports whether nodes go on serving a row that a limit has evicted. A session's rows end with it.
+func (t *Table) KeepsEvictedRows() bool {
+	return t.Owner == nil && t.OnAgeOut != foldv1.OnAgeOut_ON_AGE_OUT_DROP
+}
+
 // Singleton reports whether the table has exactly one key.
 func (t *Table) Singleton() bool { return len(t.Vars) == 0 }
 

@@ -174,7 +174,7 @@ func TestRequired(t *testing.T) {
 	if err := c.Check(nil, nil); !errors.Is(err, wire.ErrRequired) {
 		t.Errorf("missing at the top: %v", err)
 	}
-	whole := &wiretest.Required{Id: proto.String("a"), Number: proto.Uint64(1), Box: &wiretest.Required_Box{Size: proto.Int32(1)}}
+	whole := &wiretest.Required{Id: new("a"), Number: proto.Uint64(1), Box: &wiretest.Required_Box{Size: proto.Int32(1)}}
 	whole.Child = proto.CloneOf(whole)
 	b, err := proto.Marshal(whole)
 	if err != nil {

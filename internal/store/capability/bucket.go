@@ -83,8 +83,8 @@ type Seeker interface {
 // Some capabilities are those of a bucket's parts, which a wrapper of the bucket passes on unchanged:
 //
 //	a watch               kv.Lookahead, and drainer in package settle
-//	the heartbeat bucket  Bounded and keeper in package owners
-//	a trim.Log            trim.Limits, and reviver in package owners
+//	the heartbeat bucket  Bounded and keeper in package sessions
+//	a trim.Log            trim.Limits, and reviver in package sessions
 
 // bucketLosses lists the capabilities whose absence causes no error. Without kv.Syncer, kv.Batcher or kv.Coordinator, the call
 // that needs one returns a *kv.UnsupportedError.

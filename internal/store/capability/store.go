@@ -4,11 +4,11 @@ import (
 	"context"
 	"reflect"
 
+	"github.com/typedfold/fold/internal/store/catchup"
 	"github.com/typedfold/fold/internal/store/erase"
 	"github.com/typedfold/fold/internal/store/groups"
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/store/progress"
-	"github.com/typedfold/fold/internal/store/turns"
 	"github.com/typedfold/fold/internal/sys/budget"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -22,7 +22,7 @@ type Store struct {
 	// Marks is set if package os can't reach the store's directory.
 	Marks layout.MarkDir
 	// Turns returns the queue in which a fold that starts now catches up, or nil if it need not wait.
-	Turns func() *turns.Queue
+	Turns func() *catchup.Queue
 	// Budget is the memory budget, to which the store's fold fits its buffers.
 	Budget budget.Bytes
 	// InMemory is true if the store ends with its process. Its fold then touches no file.

@@ -39,11 +39,15 @@
 //	settled        the settled revision, while that is below the cursor
 //	unmarked       present between a missed update and the audit that marks rows
 //	mirror         present if all tables drop the rows that age out
+//	expired        what the store does with expired rows, if the log has only TTLs
+//	outlives       the key patterns whose expired rows it keeps
+//	dropped        the key patterns whose evicted rows it has dropped
+//	was-bounded    present once a limit may have evicted rows
 //	transient      the cursor's revision, while all rows are owned or expiring
 //
 // The others are described where they are written:
 //
-//	follower    mirrored, aging, caught-up, load-doubt, large-keys, purge-seen
+//	follower    mirrored, aging, caught-up, load-doubt, large-keys, purge-seen, seen-ttl
 //	rowcodec    rejected, and each table's count., usable. and secret.
 //	migrate     each table's schema., fields., owned., earlier. and lost.
 //	index       index., for each index that is built, and for the rules that each table's rows have passed

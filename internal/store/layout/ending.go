@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"fmt"
+	"math"
 	"strings"
 
 	"github.com/typedfold/fold/runtime/store"
@@ -15,10 +16,30 @@ const (
 	// MetaEndsWithTTL holds the key patterns of the tables that keep evicted rows, but not beyond a row's own TTL.
 	// A schema's record can't say that, since older releases would refuse it.
 	MetaEndsWithTTL = "ends-with-ttl"
-	// MetaBoundedTo holds a BoundedTo while the log evicts only by TTLs.
+	// MetaBoundedTo holds a BoundedTo while the log has no max age and no size limit.
 	MetaBoundedTo = "bounded-to"
+	// MetaWasBounded holds "1" once such a limit may have evicted rows of the store.
+	MetaWasBounded = "was-bounded"
+	// MetaExpired holds an Expired. It is void beside MetaWasBounded, since older releases don't maintain it.
+	MetaExpired = "expired"
+	// MetaOutlives holds Facts.Outlives, separated by spaces.
+	MetaOutlives = "outlives"
+	// MetaDropped holds Facts.Dropped, separated by spaces.
+	MetaDropped = "dropped"
 	// MetaNextDeadline holds a NextDeadline.
 	MetaNextDeadline = "next-deadline"
+)
+
+// Expired says what a store does with the expired rows of a log that has never evicted but by TTLs.
+type Expired string
+
+const (
+	// NotOnlyTTLs is for any other log, and for a store of an older release, without tables, or with Facts.Mirror.
+	NotOnlyTTLs Expired = ""
+	// ExpiredGone means that the store keeps no row which the log lacks.
+	ExpiredGone Expired = "gone"
+	// ExpiredKept means that a table has ON_AGE_OUT_KEEP.
+	ExpiredKept Expired = "kept"
 )
 
 // EndsWithTTLRecord returns the value of MetaEndsWithTTL.
@@ -74,18 +95,36 @@ func ReadNextDeadline(g store.Getter) (d NextDeadline, _ error) {
 	return d, err
 }
 
-// shortenedFlag follows the record of a TTL if the value has replaced one that would have lived longer. Releases that
-// don't know it ignore it.
-const shortenedFlag = 1
+// Flags follow the record of a TTL if the value has replaced one that would have lived longer. Releases that don't know
+// a flag ignore it.
+const (
+	// needsMarkerFlag is Lifetime.NeedsMarker. Without the other flag, the replaced value counts as permanent.
+	needsMarkerFlag = 1 << iota
+	// replacedUntilFlag is followed by Lifetime.ReplacedUntil, as a varint.
+	replacedUntilFlag
+)
 
-// MarkShortened adds that flag to the result of store.TTLOp.
-func MarkShortened(op *store.Op) { op.Value = append(op.Value, shortenedFlag) }
+// Forever is Lifetime.ReplacedUntil after a permanent value.
+const Forever = math.MaxInt64
 
 // Lifetime is what a store records about the end of a row.
 type Lifetime struct {
 	// Deadline is the server time at which the row's own TTL ends, or 0.
-	Deadline    int64
-	IsShortened bool
+	Deadline int64
+	// ReplacedUntil is the latest deadline of the values that the row has replaced, directly or through others. It is 0
+	// unless that is after Deadline.
+	ReplacedUntil int64
+	// NeedsMarker is true if there is such a value, and the row's TTL was written through fold.
+	NeedsMarker bool
+}
+
+// MarkShortened adds what l says about the replaced values to the result of store.TTLOp.
+func MarkShortened(op *store.Op, l Lifetime) {
+	flags := byte(replacedUntilFlag)
+	if l.NeedsMarker {
+		flags |= needsMarkerFlag
+	}
+	op.Value = binary.AppendVarint(append(op.Value, flags), l.ReplacedUntil)
 }
 
 // ReadLifetime returns false if the key has no row.
@@ -104,7 +143,12 @@ func ReadLifetime(g store.Getter, key string) (l Lifetime, found bool, err error
 	revision, _ := binary.ReadUvarint(record) // store.TTLOf reports a malformed record
 	if ttl, _ := binary.ReadVarint(record); ttl > 0 && revision == row.Version.Seq() {
 		flags, _ := record.ReadByte()
-		l = Lifetime{Deadline: row.UnixNano + ttl, IsShortened: flags&shortenedFlag != 0}
+		l = Lifetime{Deadline: row.UnixNano + ttl, NeedsMarker: flags&needsMarkerFlag != 0}
+		if flags&replacedUntilFlag != 0 {
+			l.ReplacedUntil, _ = binary.ReadVarint(record)
+		} else if l.NeedsMarker {
+			l.ReplacedUntil = Forever
+		}
 	}
 	return l, true, nil
 }

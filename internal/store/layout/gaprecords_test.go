@@ -72,17 +72,33 @@ func TestFormatOfTheNextDeadline(t *testing.T) {
 
 func TestFormatOfAShortenedTTL(t *testing.T) {
 	u := kv.Update{Op: kv.OpPut, Key: "a", Version: kv.Revision(8), UnixNano: 1000, TTL: 60, Expires: 1050}
-	op := store.TTLOp(&u)
-	layout.MarkShortened(&op)
-	testkit.Released(t, "the record of a shortened TTL", string(op.Value), "\x08\x64\x01")
-
-	s := storeWith(t, kv.CursorAt(7), nil)
-	testkit.Must(t, s.Apply(t.Context(), &store.Batch{Updates: []kv.Update{u}, Ops: []store.Op{op}}, kv.CursorAt(8)))
-	want := layout.Lifetime{Deadline: 1050, IsShortened: true}
-	if got, _, err := layout.ReadLifetime(s, "a"); got != want || err != nil {
-		t.Errorf("read %+v and %v, want %+v", got, err, want)
+	for record, want := range map[string]layout.Lifetime{
+		"\x08\x64\x03\xa0\x1f": {Deadline: 1050, ReplacedUntil: 2000, NeedsMarker: true},
+		"\x08\x64\x02\xa0\x1f": {Deadline: 1050, ReplacedUntil: 2000},
+		"\x08\x64\x03\xfe\xff\xff\xff\xff\xff\xff\xff\xff\x01": {
+			Deadline: 1050, ReplacedUntil: layout.Forever, NeedsMarker: true,
+		},
+	} {
+		op := store.TTLOp(&u)
+		layout.MarkShortened(&op, want)
+		testkit.Released(t, "the record of a shortened TTL", string(op.Value), record)
+		wantLifetime(t, u, record, want)
 	}
-	if ttl, err := store.TTLOf(s, "a", 8); ttl != 50 || err != nil {
-		t.Errorf("the TTL is %d and %v, want 50", ttl, err)
+
+	// This form is only read.
+	wantLifetime(t, u, "\x08\x64\x01",
+		layout.Lifetime{Deadline: 1050, ReplacedUntil: layout.Forever, NeedsMarker: true})
+}
+
+func wantLifetime(t *testing.T, u kv.Update, record string, want layout.Lifetime) {
+	t.Helper()
+	s, op := storeWith(t, kv.CursorAt(7), nil), store.TTLOp(&u)
+	op.Value = []byte(record)
+	testkit.Must(t, s.Apply(t.Context(), &store.Batch{Updates: []kv.Update{u}, Ops: []store.Op{op}}, kv.CursorAt(8)))
+	if got, _, err := layout.ReadLifetime(s, u.Key); got != want || err != nil {
+		t.Errorf("read %q as %+v and %v, want %+v", record, got, err, want)
+	}
+	if ttl, err := store.TTLOf(s, u.Key, 8); ttl != 50 || err != nil {
+		t.Errorf("the TTL in %q is %d and %v, want 50", record, ttl, err)
 	}
 }

@@ -37,7 +37,7 @@ func TestFactsFollowTheRecords(t *testing.T) {
 		record, value string
 		want          layout.Facts
 	}{
-		{"bucket", "b", layout.Facts{Settled: 7, Labels: layout.Labels{Bucket: "b"}}},
+		{"bucket", "b", layout.Facts{Settled: 7, Bucket: "b"}},
 		{"loading", "9", layout.Facts{Settled: 7, Loading: true, LoadTo: 9}},
 		{"settled", "5", layout.Facts{Settled: 5}},
 		{"settled", "8", layout.Facts{Settled: 7}},

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/typedfold/fold/internal/sys/owner"
+	"github.com/typedfold/fold/internal/sys/fileowner"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -26,7 +26,7 @@ func watermarkFile(s store.Store) string {
 // SaveWatermark records a watermark of the log that was created at a time.
 func SaveWatermark(s store.Store, created int64, w kv.Watermark) {
 	if path := watermarkFile(s); path != "" {
-		_ = owner.WriteFile(path, fmt.Appendf(nil, watermarkFormat, created, w.Revision, w.UnixNano))
+		_ = fileowner.WriteFile(path, fmt.Appendf(nil, watermarkFormat, created, w.Revision, w.UnixNano))
 	}
 }
 

@@ -11,7 +11,7 @@ import (
 
 	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/sys/disk"
-	"github.com/typedfold/fold/internal/sys/owner"
+	"github.com/typedfold/fold/internal/sys/fileowner"
 )
 
 const (
@@ -90,7 +90,7 @@ func (m *Meter) Set(done uint64) {
 	if m.Dir != "" {
 		text, _ := json.Marshal(s) // of numbers and strings
 		path := file(m.Dir)
-		_ = owner.ReplaceFile(path, path+".tmp", text, disk.SyncNothing) // the log has the same
+		_ = fileowner.ReplaceFile(path, path+".tmp", text, disk.SyncNothing) // the log has the same
 	}
 }
 

@@ -17,7 +17,7 @@ func TestFormatOfTheNoteOfALostCopy(t *testing.T) {
 		`"removed":6,"changed":0,"added":0,"further":true,"why_lost":"the disk is low"}`
 	n := Note{
 		Cause: CausePermit, Recovery: "1 2 3", Created: time.Date(2027, 1, 2, 3, 4, 5, 0, time.UTC), LogWritten: 4,
-		Changes: Changes{Removed: 6}, Further: true, WhyLost: whyDiskLow,
+		Removed: 6, Further: true, WhyLost: whyDiskLow,
 	}
 
 	dir := t.TempDir()

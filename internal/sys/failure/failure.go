@@ -24,6 +24,7 @@ const (
 	Export     = "export"
 	Download   = "download"
 	Settings   = "settings"
+	Marker     = "marker"
 	Mirror     = "mirror"
 	Erase      = "erase"
 	Render     = "render"
@@ -35,9 +36,6 @@ var (
 	ErrRenderRuns = errors.New("a call of Render's function has been running")
 	ErrRenderHeld = errors.New("the function of Render has been held back by a load, a catch-up or a repair")
 )
-
-// ErrExportsExpire is the error of a node that goes on waiting for an artifact, since each new one has expired.
-var ErrExportsExpire = errors.New("the peers' exports expire before this node can use them")
 
 // StuckHint returns the hint for ErrRenderRuns or ErrRenderHeld, and "" for any other error.
 func StuckHint(err error) string {
@@ -227,9 +225,6 @@ func (b *Board) update(name string, change func(*part)) {
 	failed, recovered := messages(name)
 	if StuckHint(now.Err) != "" {
 		failed = "fold: Render is stuck"
-	}
-	if errors.Is(now.Err, ErrExportsExpire) {
-		failed = "fold: still waiting for an artifact"
 	}
 	switch {
 	case b.Log == nil:

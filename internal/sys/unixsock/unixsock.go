@@ -11,7 +11,7 @@ import (
 	"path/filepath"
 	"syscall"
 
-	"github.com/typedfold/fold/internal/sys/owner"
+	"github.com/typedfold/fold/internal/sys/fileowner"
 )
 
 // maxPath is the longest socket address on macOS and the BSDs. Linux allows 107 bytes.
@@ -29,7 +29,7 @@ func Listen(ctx context.Context, path string) (net.Listener, error) {
 	// Binding in a private directory keeps others out until the mode is set, whatever the umask.
 	dir, err := os.MkdirTemp(filepath.Dir(path), ".sock")
 	if err != nil {
-		return nil, owner.Explain(err)
+		return nil, fileowner.Explain(err)
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
 	const name = "/s"
@@ -49,7 +49,7 @@ func Listen(ctx context.Context, path string) (net.Listener, error) {
 	if err != nil {
 		return nil, errors.Join(err, l.Close())
 	}
-	owner.Inherit(path)
+	fileowner.Inherit(path)
 	return l, nil
 }
 
@@ -57,12 +57,12 @@ func Listen(ctx context.Context, path string) (net.Listener, error) {
 func Dial(ctx context.Context, path string) (net.Conn, error) {
 	short, release, err := shorten(path, maxPath)
 	if err != nil {
-		return nil, owner.Explain(err)
+		return nil, fileowner.Explain(err)
 	}
 	defer release()
 	conn, err := new(net.Dialer).DialContext(ctx, "unix", short)
 	if errors.Is(err, syscall.EACCES) {
-		return nil, owner.Explain(&fs.PathError{Op: "connect to", Path: path, Err: syscall.EACCES})
+		return nil, fileowner.Explain(&fs.PathError{Op: "connect to", Path: path, Err: syscall.EACCES})
 	}
 	return conn, err
 }

@@ -243,7 +243,7 @@ func fenceOfLater(s *suite) {
 // An unreadable record and a missing one must give different errors.
 func fenceUnreadable(s *suite) {
 	for _, value := range []string{"", "x", `{"format":2,"token":"a","keys":64}`, `{"format":1,"token":"a","keys":3}`} {
-		_, err := kv.ReadFenceRecord("b", &kv.Entry{Update: kv.Update{Op: kv.OpPut, Value: []byte(value), Version: kv.Revision(7)}})
+		_, err := kv.ReadFenceRecord("b", &kv.Entry{Op: kv.OpPut, Value: []byte(value), Version: kv.Revision(7)})
 		var bad *kv.FenceRecordError
 		if !errors.As(err, &bad) || bad.Revision != 7 || bad.Hint() == "" || errors.Is(err, kv.ErrKeyNotFound) {
 			s.Errorf("record %q: %v", value, err)

@@ -17,7 +17,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit"
 	indexedv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1"
 	ix "github.com/typedfold/fold/internal/testkit/foldtest/gen/indexed/v1/indexedv1fold"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv/kvtest"
 	"github.com/typedfold/fold/runtime/store"
 )
@@ -436,13 +436,13 @@ func SomeIndexedValue(r *rand.Rand) (key, value string) {
 	case 10:
 		key, m = "mode", (&indexedv1.Mode{})
 		if r.IntN(2) > 0 {
-			m = &indexedv1.Mode{On: proto.Bool(r.IntN(2) > 0)}
+			m = &indexedv1.Mode{On: new(r.IntN(2) > 0)}
 		}
 		if r.IntN(3) == 0 {
 			key, m = ix.PlainKey{ID: 3}.String(), &indexedv1.Plain{Id: 3}
 		}
 	default:
-		l := &indexedv1.Legacy{Id: proto.Uint32(uint32(r.IntN(2))), Plain: int64(r.IntN(3) - 1)}
+		l := &indexedv1.Legacy{Id: new(uint32(r.IntN(2))), Plain: int64(r.IntN(3) - 1)}
 		if r.IntN(2) > 0 {
 			l.Shade = indexedv1.Shade(1 + r.IntN(2)).Enum()
 		}

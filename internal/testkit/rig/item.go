@@ -17,7 +17,7 @@ import (
 	"github.com/typedfold/fold/internal/row/keyenc"
 	"github.com/typedfold/fold/internal/row/schema"
 	"github.com/typedfold/fold/internal/testkit"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 )
 
 // Item is a message whose type is compiled during the test, so that its schema can differ in each run of a store.

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 )
 
 var DayOfJournal = runtime.JournalOptions{MaxAge: 24 * time.Hour, MaxBytes: 8 << 20}

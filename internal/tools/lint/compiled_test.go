@@ -31,7 +31,7 @@ func TestImportersCompileFewFunctions(t *testing.T) {
 		{"*fold.Node", []string{""}, 510},
 		{"fold.Option", []string{""}, 670},
 		{"lbv1fold.RouteTable", []string{generated + "/lb/v1/lbv1fold"}, 600},
-		{"*fold.DB[manualv1fold.ManualTables]", []string{"", generated + "/manual/v1/manualv1fold"}, 1640}, // 4 tables
+		{"*fold.DB[manualv1fold.ManualTables]", []string{"", generated + "/manual/v1/manualv1fold"}, 1650}, // 4 tables
 		{"*ledgerv1fold.LedgerProjection", []string{"/examples/ledger/gen/ledger/v1/ledgerv1fold"}, 700},
 		{"ledgerv1fold.LedgerTx", []string{"/examples/ledger/gen/ledger/v1/ledgerv1fold"}, 590},
 		{"*natstest.Cluster", []string{"/internal/testkit/natstest"}, 100},

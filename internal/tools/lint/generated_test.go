@@ -14,7 +14,7 @@ import (
 	"github.com/jhump/protoreflect/v2/protoprint"
 
 	"github.com/typedfold/fold/internal/follow/condition"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 )
 
 // checkPart compares the part of a file that matches pattern with want. With -update it rewrites that part.

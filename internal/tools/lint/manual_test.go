@@ -24,9 +24,27 @@ func TestIndexListsEveryPage(t *testing.T) {
 }
 
 // readingPath lists the pages that a new user reads, in order.
-var readingPath = strings.Fields(`README.md docs/install.md docs/start.md docs/concepts.md docs/guides/schema.md
-	docs/guides/reading.md docs/guides/writers.md docs/guides/hooks.md docs/guides/testing.md
-	docs/guides/production.md`)
+var readingPath = strings.Fields(`README.md docs/start.md docs/guides/schema.md docs/guides/reading.md
+	docs/guides/writers.md docs/guides/transactions.md docs/guides/hooks.md docs/guides/sessions.md
+	docs/guides/testing.md docs/guides/kubernetes.md`)
+
+// TestReadingPathStaysSmall bounds what a new user reads. Only the overview may name the features that an ordinary
+// service does not need.
+func TestReadingPathStaysSmall(t *testing.T) {
+	const maxWords = 15_000
+	special := regexp.MustCompile(`(?i)evict|artifact|permit|fenc(e|ing)|mirror`)
+	words := 0
+	for _, file := range readingPath {
+		text := read(t, file)
+		words += len(strings.Fields(text))
+		if found := special.FindAllString(link.ReplaceAllString(text, ""), -1); found != nil && file != "README.md" {
+			t.Errorf("%s has %q; move that to the page of its subject", file, found)
+		}
+	}
+	if words > maxWords {
+		t.Errorf("the pages have %d words, want at most %d", words, maxWords)
+	}
+}
 
 // TestGuidesTeachOneWay keeps the other ways to do a job out of the pages that a new user reads.
 func TestGuidesTeachOneWay(t *testing.T) {
@@ -64,7 +82,7 @@ func TestArchitectureMapsThePackages(t *testing.T) {
 
 // Released programs and alert rules print these links. So the pages keep their names, and the runbook its headings.
 func TestPrintedLinksStillLeadSomewhere(t *testing.T) {
-	for _, file := range strings.Fields(`deploy/README.md deploy/nova.md docs/guides/adopting.md docs/guides/buf.md
+	for file := range strings.FieldsSeq(`deploy/README.md deploy/nova.md docs/guides/adopting.md docs/guides/buf.md
 		docs/guides/repair.md docs/guides/stateless.md docs/reference/options.md`) {
 		if !exists(file) {
 			t.Errorf("there is no %s", file)
@@ -75,7 +93,7 @@ func TestPrintedLinksStillLeadSomewhere(t *testing.T) {
 	}
 
 	headings := anchors(read(t, "docs/guides/operating.md"))
-	for _, anchor := range strings.Fields(`a-node-has-wrong-rows foldauditpending foldbehind folddisklow foldexportold
+	for anchor := range strings.FieldsSeq(`a-node-has-wrong-rows foldauditpending foldbehind folddisklow foldexportold
 		foldflushfailing foldhookstuck foldimpaired foldmasschange foldmassdelete foldnodesmissing foldnoleader
 		foldnotinfleet foldreconcilefailing foldregistrationfailing foldrejected foldsetaside foldsidefailing
 		foldstopped foldstoredamaged foldunconfirmed foldunmatched foldwatchdown novanotready foldbucketfilling`) {

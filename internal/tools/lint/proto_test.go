@@ -26,6 +26,7 @@ import (
 	_ "github.com/typedfold/fold/examples/routes/gen/routes/v1"
 	_ "github.com/typedfold/fold/examples/routes/gen/tunnels/v1"
 	_ "github.com/typedfold/fold/internal/testkit/foldtest/gen/gateway/v1"
+	_ "github.com/typedfold/fold/internal/testkit/foldtest/gen/service/v1"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
 )
@@ -53,7 +54,7 @@ func compileProto(text string) (req []byte, messages []protoreflect.MessageDescr
 	if err != nil {
 		return nil, nil, err
 	}
-	r := &pluginpb.CodeGeneratorRequest{FileToGenerate: []string{blockFile}, Parameter: proto.String("paths=source_relative")}
+	r := &pluginpb.CodeGeneratorRequest{FileToGenerate: []string{blockFile}, Parameter: new("paths=source_relative")}
 	added := map[string]bool{}
 	var add func(protoreflect.FileDescriptor)
 	add = func(fd protoreflect.FileDescriptor) {

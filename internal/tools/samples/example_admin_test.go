@@ -10,7 +10,6 @@ import (
 	"io"
 	"log"
 	"log/slog"
-	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
 	"strconv"
@@ -187,7 +186,7 @@ func (a *adminAPI) get(ctx context.Context, w http.ResponseWriter, r *http.Reque
 // errOnlyRead keeps Mutate from writing.
 var errOnlyRead = errors.New("nothing to write")
 
-// undecodable returns the revision of the stored value, if Mutate has failed because it can't decode that value.
+// undecodable returns the revision of the stored value, if Mutate or GetIn has failed because it can't decode that value.
 func undecodable(err error) (revision uint64, ok bool) {
 	rejection, ok := errors.AsType[*fold.Rejection](err)
 	if !ok || errors.As(err, new(*fold.WrittenError)) || errors.Is(err, fold.ErrConflict) {
@@ -263,78 +262,40 @@ func (a *adminAPI) create(ctx context.Context, w http.ResponseWriter, r *http.Re
 	if err != nil {
 		return err
 	}
-	for pause := 5 * time.Millisecond; ctx.Err() == nil; pause = min(2*pause, 200*time.Millisecond) {
-		tenant, err := a.tenant(ctx, r)
+	var app *adminv1.App
+	err = a.db.Transact(ctx, func(ctx context.Context, b *fold.Batch) error {
+		tenant, exists, err := a.db.Tables.Tenant.GetIn(ctx, b, adminv1fold.TenantKey{ID: r.PathValue("tenant")})
+		if _, ok := undecodable(err); ok {
+			return errors.Join(refusal(http.StatusConflict), err) // the tenant is at fault, not the request
+		}
 		if err != nil {
 			return err
 		}
-		if tenant.Stale != nil { // the bucket has a newer, rejected value, so tenant.Rev can never match
-			return errors.Join(refusal(http.StatusConflict), tenant.Stale)
-		}
-
-		key := adminv1fold.AppKey{Tenant: tenant.Key.ID, Name: r.PathValue("name")}
-		if err := a.checkQuota(ctx, tenant.Value, key); err != nil {
-			return err
-		}
-
-		app := &adminv1.App{Tenant: key.Tenant, Name: key.Name, CreatedAt: timestamppb.New(a.now()), Spec: spec}
-		batch := a.db.NewBatch()
-		a.db.Tables.Tenant.UpdateIn(batch, tenant.Value, tenant.Rev)
-		a.db.Tables.App.CreateIn(batch, app)
-		err = batch.Commit(ctx)
-
-		conflict, isConflict := errors.AsType[*fold.ConflictError](err)
-		switch {
-		case err == nil:
-			return sendApp(w, http.StatusCreated, app)
-		case !isConflict:
-			return err // ErrConflict if the app exists
-		case conflict.Gone: // the bucket no longer has the tenant's row
+		if !exists || tenant.Deleted {
 			return refusal(http.StatusNotFound)
 		}
-		time.Sleep(rand.N(pause)) // Real time: the pause only spreads the callers out.
-	}
-	return refusal(http.StatusServiceUnavailable)
-}
 
-// checkQuota refuses the app at key if the tenant's other apps fill its quota. Call it after reading the tenant.
-func (a *adminAPI) checkQuota(ctx context.Context, tenant *adminv1.Tenant, key adminv1fold.AppKey) error {
-	if tenant.GetMaxApps() == 0 {
+		key := adminv1fold.AppKey{Tenant: tenant.Id, Name: r.PathValue("name")}
+		_, exists, err = a.db.Tables.App.GetIn(ctx, b, key)
+		switch {
+		case err != nil:
+			return err
+		case exists:
+			return refusal(http.StatusConflict)
+		case tenant.MaxApps > 0 && tenant.Apps >= tenant.MaxApps:
+			return refusal(http.StatusForbidden)
+		}
+
+		tenant.Apps++
+		app = &adminv1.App{Tenant: key.Tenant, Name: key.Name, CreatedAt: timestamppb.New(a.now()), Spec: spec}
+		a.db.Tables.Tenant.PutIn(b, tenant)
+		a.db.Tables.App.PutIn(b, app)
 		return nil
-	}
-	if err := a.db.Sync(ctx); err != nil { // for the apps that were created since the first Sync
-		return errors.Join(refusal(http.StatusServiceUnavailable), err)
-	}
-
-	snapshot, err := a.db.Snapshot()
+	})
 	if err != nil {
 		return err
 	}
-	defer snapshot.Close()
-
-	apps := a.db.At(snapshot).App
-	prefix := adminv1fold.AppByTenant(key.Tenant)
-	others := map[string]bool{}
-	for other, err := range apps.Keys(ctx, prefix) {
-		if err != nil {
-			return err
-		}
-		others[other.String()] = true
-	}
-	for rejection, err := range apps.Rejected(ctx) { // an admin can still correct these
-		if err != nil {
-			return err
-		}
-		if strings.HasPrefix(rejection.Key, prefix.String()) {
-			others[rejection.Key] = true
-		}
-	}
-	delete(others, key.String())
-
-	if len(others) >= int(tenant.GetMaxApps()) {
-		return refusal(http.StatusForbidden)
-	}
-	return nil
+	return sendApp(w, http.StatusCreated, app)
 }
 
 func (a *adminAPI) deleteTenant(ctx context.Context, w http.ResponseWriter, r *http.Request) error {
@@ -363,7 +324,7 @@ func (a *adminAPI) emptyTenant(ctx context.Context, key adminv1fold.TenantKey, t
 		if !exists {
 			return nil, errors.New("the tenant is gone") // Reconcile calls again, with nil
 		}
-		now.Emptied = true
+		now.Emptied, now.Apps = true, 0
 		return now, nil
 	})
 	return err

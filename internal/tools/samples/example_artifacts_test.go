@@ -47,3 +47,16 @@ func Example_artifactsInNATS() {
 	fmt.Println(err)
 	// Output: <nil>
 }
+
+func Example_keepEvictedRows() {
+	ctx, nc, data, stop := sandbox.Start("edge")
+	defer stop()
+
+	db, err := fold.Open(ctx, nc, data, routesv1fold.Edge, fold.KeepEvictedRows())
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer db.Close()
+	fmt.Println(db.Status().Bucket, "is open")
+	// Output: edge is open
+}

@@ -9,12 +9,14 @@ import (
 	manualv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/manual/v1"
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/manual/v1/manualv1fold"
 	"github.com/typedfold/fold/internal/testkit/sandbox"
+	"github.com/typedfold/fold/runtime/natskv"
 )
 
 func Example_expiring() {
 	ctx, nc, dir, stop := sandbox.Start()
 	defer stop()
-	db, err := fold.Open(ctx, nc, dir, manualv1fold.Bans, fold.CreateBucket(fold.BucketConfig{MarkerTTL: time.Minute}))
+	withTTLs := fold.CreateBucket(fold.BucketConfig{MessageTTL: natskv.Required})
+	db, err := fold.Open(ctx, nc, dir, manualv1fold.Bans, withTTLs)
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -2,6 +2,7 @@ package samples_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log"
 	"time"
@@ -52,6 +53,41 @@ func Example_sessionsSeveralNames() {
 	fmt.Println(before, "names before Close,", after, "after")
 	// Output:
 	// 2 names before Close, 0 after
+}
+
+func Example_sessionsHold() {
+	ctx, nc, dir, stop := sandbox.Start()
+	defer stop()
+	db, err := fold.Open(ctx, nc, dir, gatewayv1fold.Names, fold.CreateBucket(fold.BucketConfig{}))
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer db.Close()
+	const node = "node-1"
+
+	session, err := db.StartSession(10*time.Second, nil)
+	if err != nil {
+		log.Fatal(err)
+	}
+	tunnel := func(host string, serve func(context.Context, string) error) error {
+		held, release, err := db.With(session).Claim.Hold(ctx, &gatewayv1.Claim{Host: host, Node: node})
+		if err != nil {
+			return err // fold.ErrTaken if another tunnel has the name
+		}
+		defer release()
+		return serve(held, host) // must stop when held ends
+	}
+
+	idle := func(context.Context, string) error { return nil }
+	fmt.Println(tunnel("shop.example", func(_ context.Context, host string) error {
+		fmt.Println("taken while it is held:", errors.Is(tunnel(host, idle), fold.ErrTaken))
+		return nil
+	}))
+	fmt.Println("after its release:", tunnel("shop.example", idle))
+	// Output:
+	// taken while it is held: true
+	// <nil>
+	// after its release: <nil>
 }
 
 func Example_sessionsRegister() {

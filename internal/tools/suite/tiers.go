@@ -25,6 +25,7 @@ var harnesses = []string{
 	"internal/proof/partitions",
 	"internal/proof/partitions/judge",
 	"internal/proof/streamchaos",
+	"internal/proof/week",
 	"internal/tools/bench/rig",
 	"internal/tools/demo",
 	"internal/tools/release",

@@ -22,7 +22,7 @@ import (
 const (
 	repository = "../../.."
 	// installPage says how to get fold without a checkout.
-	installPage = repository + "/docs/install.md"
+	installPage = page
 	// fromCheckout and fromCommit are the manual's two ways to run init.
 	fromCheckout = `go run -C "$FOLD" ./cmd/protoc-gen-fold init "$PWD"`
 	fromCommit   = "go run " + module + "/cmd/protoc-gen-fold@$COMMIT init"

@@ -155,6 +155,15 @@ func (s *Scheduler) Run(ctx context.Context) error {
 	}
 }
 
+// Look reads the pointer and the log, and returns the forecast. It is for a caller that runs the rounds itself, and
+// must not be used beside Run.
+func (s *Scheduler) Look(ctx context.Context) (Outlook, error) {
+	if _, err := s.poll(ctx); err != nil {
+		return Outlook{}, err
+	}
+	return s.outlook(), nil
+}
+
 // poll reads the pointer and the log. seen is true once each has been read at least once.
 func (s *Scheduler) poll(ctx context.Context) (seen bool, err error) {
 	newest, present, pointerErr := s.o.Round.Transport.Pointer(ctx)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/typedfold/fold/internal/kv/bucket"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -51,6 +52,9 @@ func (l *Log) writeBatch(ctx context.Context, b kv.Batch) (kv.Version, error) {
 		if err := l.allows(&b.Ops[i]); err != nil {
 			return kv.Version{}, &kv.BatchError{Index: i, Key: b.Ops[i].Key, Err: err}
 		}
+	}
+	if err := bucket.Verify(ctx, b.Ops[0].Key, locked{l}); err != nil {
+		return kv.Version{}, err
 	}
 	var rev uint64
 	bound := uint16(b.Bound())

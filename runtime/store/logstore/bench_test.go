@@ -182,7 +182,7 @@ func BenchmarkScan1000(b *testing.B) {
 		if err != nil {
 			b.Fatal(err)
 		}
-		for n := 0; n < 1000; n++ {
+		for range 1000 {
 			if !it.Next() {
 				b.Fatal("too few keys")
 			}

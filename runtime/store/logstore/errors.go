@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/typedfold/fold/internal/sys/disk"
-	"github.com/typedfold/fold/internal/sys/owner"
+	"github.com/typedfold/fold/internal/sys/fileowner"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -70,7 +70,7 @@ func ioError(op, path string, err error) error {
 		return fmt.Errorf("logstore: %s %s: %w: %w", op, path, store.ErrDiskFull, err)
 	}
 	log := strings.TrimSuffix(path, lockSuffix)
-	return fmt.Errorf("logstore: %s %s: %w", op, path, owner.Explain(err, log, log+lockSuffix))
+	return fmt.Errorf("logstore: %s %s: %w", op, path, fileowner.Explain(err, log, log+lockSuffix))
 }
 
 // poisoned returns the error for all writes that follow a partial write.

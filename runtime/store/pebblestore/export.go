@@ -9,7 +9,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/typedfold/fold/internal/sys/owner"
+
+	"github.com/typedfold/fold/internal/sys/fileowner"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -19,7 +20,7 @@ import (
 // The files may still have values that were purged a moment ago. Package artifact erases those.
 func (s *Store) Export(ctx context.Context, dir string) error {
 	if err := s.export(ctx, dir); err != nil {
-		return fmt.Errorf("pebblestore: export to %s: %w", dir, owner.Explain(err))
+		return fmt.Errorf("pebblestore: export to %s: %w", dir, fileowner.Explain(err))
 	}
 	return nil
 }

@@ -61,8 +61,7 @@ func TestLowSpaceStopsWritesOnly(t *testing.T) {
 	for range 4 { // the free space is looked at once in 16 MiB at the latest
 		large := kv.Update{Key: "large", Value: make([]byte, 8<<20), Op: kv.OpPut, Version: kv.Revision(2)}
 		err := s.Apply(t.Context(), &store.Batch{Updates: []kv.Update{large}}, s.Cursor())
-		var full *DiskFullError
-		if errors.As(err, &full) {
+		if full, ok := errors.AsType[*DiskFullError](err); ok {
 			refused = true
 			if !errors.Is(err, store.ErrDiskFull) || full.Free != 100<<20 || full.Need <= full.Free || full.Hint() == "" {
 				t.Errorf("error is %+v", full)

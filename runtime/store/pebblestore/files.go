@@ -8,7 +8,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"github.com/typedfold/fold/internal/sys/owner"
+	"github.com/typedfold/fold/internal/sys/fileowner"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -22,14 +22,14 @@ const (
 type privateFS struct{ vfs.FS }
 
 func (f privateFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
-	if strings.HasSuffix(name, ".log") && vfs.Root(f.FS) == vfs.Default && owner.Inherits(name) {
+	if strings.HasSuffix(name, ".log") && vfs.Root(f.FS) == vfs.Default && fileowner.Inherits(name) {
 		return f.createRenamed(name, c)
 	}
 
 	file, err := f.FS.Create(name, c)
 	if err == nil && vfs.Root(f.FS) == vfs.Default {
 		_ = os.Chmod(name, fileMode) // some file systems have no modes
-		owner.Inherit(name)
+		fileowner.Inherit(name)
 	}
 	return file, err
 }
@@ -52,7 +52,7 @@ func (f privateFS) createRenamed(name string, c vfs.DiskWriteCategory) (vfs.File
 // MkdirAll leaves an existing folder to its owner. Pebble calls it at each open.
 func (f privateFS) MkdirAll(dir string, _ os.FileMode) error {
 	if vfs.Root(f.FS) == vfs.Default {
-		owner.PrepareFolder(dir)
+		fileowner.PrepareFolder(dir)
 	}
 	return f.FS.MkdirAll(dir, dirMode)
 }

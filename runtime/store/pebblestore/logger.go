@@ -12,9 +12,10 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
+
 	"github.com/typedfold/fold/internal/store/layout"
 	sysdisk "github.com/typedfold/fold/internal/sys/disk"
-	"github.com/typedfold/fold/internal/sys/owner"
+	"github.com/typedfold/fold/internal/sys/fileowner"
 	"github.com/typedfold/fold/runtime/store"
 )
 
@@ -170,7 +171,7 @@ func (l *logger) guard(fn func() error) error {
 		if fatal := l.fatalError(); fatal != nil {
 			return fatal
 		}
-		return owner.Explain(markDiskFull(nameFile(err)))
+		return fileowner.Explain(markDiskFull(nameFile(err)))
 	case <-l.died:
 		return l.fatalError()
 	}

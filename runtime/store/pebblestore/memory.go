@@ -9,7 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 
-	"github.com/typedfold/fold/internal/store/turns"
+	"github.com/typedfold/fold/internal/store/catchup"
 	"github.com/typedfold/fold/internal/sys/budget"
 	"github.com/typedfold/fold/internal/sys/container"
 )
@@ -34,7 +34,7 @@ type Memory struct {
 	// if there is no limit. If the limit can't be read, the first store logs a warning.
 	Bytes int64
 
-	turns turns.Queue
+	turns catchup.Queue
 	root  fs.FS // has /proc and /sys; tests set it
 
 	mu        sync.Mutex
@@ -148,7 +148,7 @@ func (s *share) measured(allocated int64) int64 {
 }
 
 // queue returns the queue in which a fold that starts now catches up, or nil if all folds fit at once.
-func (m *Memory) queue() *turns.Queue {
+func (m *Memory) queue() *catchup.Queue {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.stores*catchUpBytes <= m.total/heapShare {

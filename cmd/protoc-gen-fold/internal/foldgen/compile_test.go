@@ -72,7 +72,7 @@ func compile(files sources) (*pluginpb.CodeGeneratorRequest, error) {
 	if err != nil {
 		return nil, err
 	}
-	req := &pluginpb.CodeGeneratorRequest{FileToGenerate: names, Parameter: proto.String("paths=source_relative")}
+	req := &pluginpb.CodeGeneratorRequest{FileToGenerate: names, Parameter: new("paths=source_relative")}
 	seen := map[string]bool{}
 	var add func(protoreflect.FileDescriptor)
 	add = func(fd protoreflect.FileDescriptor) {
@@ -122,7 +122,7 @@ func generate(req *pluginpb.CodeGeneratorRequest) (map[string]string, string) {
 func with(req *pluginpb.CodeGeneratorRequest, params string, files ...string) *pluginpb.CodeGeneratorRequest {
 	req = proto.CloneOf(req)
 	if params != "" {
-		req.Parameter = proto.String(strings.Trim(req.GetParameter()+","+params, ","))
+		req.Parameter = new(strings.Trim(req.GetParameter()+","+params, ","))
 	}
 	if files != nil {
 		req.FileToGenerate = files

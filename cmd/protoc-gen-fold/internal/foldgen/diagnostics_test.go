@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/types/descriptorpb"
 
 	foldv1 "github.com/typedfold/fold/gen/go/fold/v1"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 )
 
 // TestDiagnosticsHaveHints: every diagnostic has a position and a hint.
@@ -133,8 +133,8 @@ func TestIndexMethodsAreFree(t *testing.T) {
 		if typ.NumMethod() < 10 {
 			t.Fatalf("%v has %d methods", typ, typ.NumMethod())
 		}
-		for i := range typ.NumMethod() {
-			if name := typ.Method(i).Name; regexp.MustCompile(`^(List|Count|Get|Match|Peek|PeekAll)By[A-Z0-9]`).MatchString(name) {
+		for method := range typ.Methods() {
+			if name := method.Name; regexp.MustCompile(`^(List|Count|Get|Match|Peek|PeekAll)By[A-Z0-9]`).MatchString(name) {
 				t.Errorf("%v has method %s, which an index could have", typ, name)
 			}
 		}

@@ -112,13 +112,13 @@ func edit(file *descriptorpb.FileDescriptorProto, edits []byte) {
 		case 1:
 			f.Label = descriptorpb.FieldDescriptorProto_Label(how % 5).Enum()
 		case 2:
-			f.TypeName = proto.String([]string{".z.v1.Row", ".z.v1.Row.Inner", ".google.protobuf.Timestamp", ".google.protobuf.Any", "", "x"}[how%6])
+			f.TypeName = new([]string{".z.v1.Row", ".z.v1.Row.Inner", ".google.protobuf.Timestamp", ".google.protobuf.Any", "", "x"}[how%6])
 		case 3:
-			f.Name = proto.String([]string{"s", "S", "", "only", "a_b", "by", "é", "0"}[how%8])
+			f.Name = new([]string{"s", "S", "", "only", "a_b", "by", "é", "0"}[how%8])
 		case 4:
-			f.OneofIndex = proto.Int32(int32(how%3) - 1)
+			f.OneofIndex = new(int32(how%3) - 1)
 		case 5:
-			f.Number = proto.Int32(int32(how))
+			f.Number = new(int32(how))
 		case 6: // some places are not there, as with other compilers
 			file.SourceCodeInfo.Location = slices.DeleteFunc(file.SourceCodeInfo.Location, func(l *descriptorpb.SourceCodeInfo_Location) bool {
 				return len(l.Path) > int(how%10)

@@ -23,7 +23,6 @@ import (
 	"golang.org/x/tools/txtar"
 	"google.golang.org/protobuf/cmd/protoc-gen-go/internal_gengo"
 	"google.golang.org/protobuf/compiler/protogen"
-	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/descriptorpb"
 	"google.golang.org/protobuf/types/pluginpb"
 
@@ -107,7 +106,7 @@ func matrixCase(t *testing.T, archive *txtar.Archive) (*pluginpb.CodeGeneratorRe
 			if fd.Options == nil {
 				fd.Options = new(descriptorpb.FileOptions)
 			}
-			fd.Options.GoPackage = proto.String(managed + "/" + dir + ";" + strings.ReplaceAll(dir, "/", ""))
+			fd.Options.GoPackage = new(managed + "/" + dir + ";" + strings.ReplaceAll(dir, "/", ""))
 		}
 	}
 	return req, want
@@ -318,7 +317,7 @@ func newPlugin(t *testing.T, req *pluginpb.CodeGeneratorRequest) *protogen.Plugi
 	t.Helper()
 	req = with(req, "")
 	params := slices.DeleteFunc(strings.Split(req.GetParameter(), ","), func(p string) bool { return strings.HasPrefix(p, "package_suffix=") })
-	req.Parameter = proto.String(strings.Join(params, ","))
+	req.Parameter = new(strings.Join(params, ","))
 	plugin, err := protogen.Options{}.New(req)
 	if err != nil {
 		t.Fatal(err)

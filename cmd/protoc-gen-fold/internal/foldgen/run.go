@@ -75,7 +75,7 @@ func declareFeatures(res *pluginpb.CodeGeneratorResponse) {
 }
 
 func refuse(err error) *pluginpb.CodeGeneratorResponse {
-	res := &pluginpb.CodeGeneratorResponse{Error: proto.String(strings.ToValidUTF8(err.Error(), "\uFFFD"))}
+	res := &pluginpb.CodeGeneratorResponse{Error: new(strings.ToValidUTF8(err.Error(), "\uFFFD"))}
 	declareFeatures(res)
 	return res
 }

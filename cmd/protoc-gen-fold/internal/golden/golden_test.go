@@ -28,7 +28,7 @@ import (
 	palettev1 "github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/types/gen/palette/v1"
 	typesv1 "github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/types/gen/types/v1"
 	"github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/types/gen/types/v1/typesv1fold"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/kv"
 )
 
@@ -135,10 +135,10 @@ func TestPrefixes(t *testing.T) {
 }
 
 func TestPresence(t *testing.T) {
-	two := &presencev1.Two{Need: proto.String("n"), Opt: proto.Int32(0), Kind: presencev1.Two_KIND_B.Enum()}
+	two := &presencev1.Two{Need: new("n"), Opt: proto.Int32(0), Kind: presencev1.Two_KIND_B.Enum()}
 	checkTable(t, two, "two.n.pa0.pa2", presencev1fold.TwoKeyOf, presencev1fold.ParseTwoKey, presencev1fold.ParseTwo)
 	checkTable(t, &presencev1.Three{Opt: []byte{}}, "three.-.-", presencev1fold.ThreeKeyOf, presencev1fold.ParseThreeKey, presencev1fold.ParseThree)
-	edition := &presencev1.Edition{Explicit: proto.String("e"), Inner: &presencev1.Edition_Inner{Id: proto.Uint64(1)}}
+	edition := &presencev1.Edition{Explicit: new("e"), Inner: &presencev1.Edition_Inner{Id: proto.Uint64(1)}}
 	checkTable(t, edition, "edition.e.-.a1", presencev1fold.EditionKeyOf, presencev1fold.ParseEditionKey, presencev1fold.ParseEdition)
 
 	two.Opt = nil
@@ -170,7 +170,7 @@ func TestFill(t *testing.T) {
 	if rej != nil || !proto.Equal(ev.New, want) {
 		t.Errorf("filled %v %v, want %v", ev.New, rej, want)
 	}
-	opaque, rej := presencev1fold.ParseOpaque(put(t, "opaque.n.a9", presencev1.Opaque_builder{Payload: proto.String("p")}.Build()))
+	opaque, rej := presencev1fold.ParseOpaque(put(t, "opaque.n.a9", presencev1.Opaque_builder{Payload: new("p")}.Build()))
 	if rej != nil || opaque.New.GetName() != "n" || opaque.New.GetInner().GetId() != 9 || opaque.New.GetPayload() != "p" {
 		t.Errorf("filled %v %v", opaque.New, rej)
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/fill/gen/fill/v1/fillv1fold"
 	keysv1 "github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/keys/gen/keys/v1"
 	"github.com/typedfold/fold/cmd/protoc-gen-fold/internal/testdata/keys/gen/keys/v1/keysv1fold"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 )
 
 const uuidText = "01234567-89ab-cdef-0123-456789abcdef"
@@ -125,12 +125,12 @@ func TestKeyOnlyParts(t *testing.T) {
 	if _, err := keysv1fold.ParseLeaseKey(key); err == nil {
 		t.Errorf("%s is read, and there is no minus zero", key)
 	}
-	lease := &keysv1.Lease{Tenant: proto.String("t"), Holder: "h"}
+	lease := &keysv1.Lease{Tenant: new("t"), Holder: "h"}
 	ev, rej := keysv1fold.ParseLease(put(t, k.String(), lease))
 	if rej != nil || ev.Key != want || !proto.Equal(ev.New, lease) {
 		t.Errorf("entry: %v, %v", ev, rej)
 	}
-	lease.Tenant = proto.String("u")
+	lease.Tenant = new("u")
 	if _, rej := keysv1fold.ParseLease(put(t, k.String(), lease)); rej == nil || rej.Code != runtime.KeyValueMismatch || rej.Field != "tenant" {
 		t.Errorf("another tenant: %v", rej)
 	}

@@ -26,7 +26,7 @@ var answers = []answer{
 	{"Same release, same rows", "upgraded nodes serve what a new one does", record.AfterRollout, "kept at 1, changed at 3, added at 4, 1 rejected"},
 	{"Same release, same rows", "nodes that were rolled back serve what a new one does", record.AfterRollback, "kept at 1, 3 rejected"},
 	{
-		"Evicted rows", "a fleet with default options keeps its rows through a rollout",
+		"Evicted rows", "a fleet with fold.KeepEvictedRows keeps its rows through a rollout",
 		record.AfterReplacing, "0 lost, 0 revived, 0 wrong",
 	},
 	{"Full disk", "commits wait for room, and reads go on", record.OnAFullDisk, "row old, then new"},

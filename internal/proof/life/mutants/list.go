@@ -62,8 +62,8 @@ var All = []Mutant{
 	},
 	{
 		Name: "pages", Guarantee: "Evicted rows", Fault: "a node without the option passes no rows on",
-		File: "internal/node/heal/node.go", At: "func (n *node) listen(", Then: "return false",
-		Event: "replace every node", Check: "a fleet with default options keeps its rows through a rollout",
+		File: "internal/node/peers/node.go", At: "func (n *node) listen(", Then: "return false",
+		Event: "replace every node", Check: "a fleet with fold.KeepEvictedRows keeps its rows through a rollout",
 	},
 	{
 		Name: "scope", Guarantee: "Scope", Fault: "the scope is ignored",
@@ -108,7 +108,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "forget", Guarantee: "Crash", Fault: "a start discards the store",
-		File: "internal/node/place/overlap.go", At: "func Take(", Then: "os.RemoveAll(dir)",
+		File: "internal/node/storedir/overlap.go", At: "func Take(", Then: "os.RemoveAll(dir)",
 		Event: "kill a node", Check: "a restart finds what was durable",
 	},
 	{
@@ -133,7 +133,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "lock", Guarantee: "Locking", Fault: "a store in use opens without Overlap",
-		File: "internal/node/place/overlap.go", At: "func Take(", Then: "beside = true",
+		File: "internal/node/storedir/overlap.go", At: "func Take(", Then: "beside = true",
 		Event: "open a store twice", Check: "a store in use does not open",
 	},
 	{
@@ -168,7 +168,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "hold", Guarantee: "Names", Fault: "an owner relies on its session for twice the TTL",
-		File: "internal/fold/owners/hold.go", At: "func HeldFor(", Then: "return 2*ttl - age",
+		File: "internal/fold/sessions/hold.go", At: "func HeldFor(", Then: "return 2*ttl - age",
 		Event: "silence an owner", Check: "a silent owner's context ends before its name is taken",
 	},
 	{

@@ -68,6 +68,7 @@ func (t *trial) open(store string, options ...fold.Option) *edge {
 
 func open[T any](t *trial, nc *nats.Conn, store string, schema fold.Schema[T], options ...fold.Option) *fold.DB[T] {
 	options = append(options, func(c *fold.Config) { c.ShutdownTimeout, c.Store.BallastBytes = patience, -1 })
+	options = append(options, fold.KeepEvictedRows())
 	db, err := fold.Open(t.ctx, nc, filepath.Join(t.Stores, store), schema, options...)
 	t.must(err)
 	return db

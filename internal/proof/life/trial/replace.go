@@ -23,7 +23,7 @@ const (
 	writerRows, writerPause = 120, 100 * time.Millisecond
 )
 
-// replacing is a fleet with default options on a bucket that evicts.
+// replacing is a fleet with fold.KeepEvictedRows on a bucket that evicts.
 type replacing struct {
 	*trial
 	// mu is held for reading during a write, so that its node is not closed meanwhile.

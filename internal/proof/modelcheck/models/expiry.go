@@ -72,7 +72,7 @@ const (
 	exExport, exExportDoubt            = "export", "export without"
 	exStart, exOpen, exDeliver         = "start", "open the re-list", "deliver"
 	exPoll, exRead, exSweep            = "poll", "read the leader", "sweep"
-	exAudit, exSettle, exCommit        = "audit", "settle", "commit"
+	exAudit, exCommit                  = "audit", "commit"
 	exForget                           = "forget deletes"
 )
 
@@ -110,7 +110,6 @@ func (w *exWorld) actions(s exState, out []exAction) []exAction {
 		add(idle && !s.away && w.has(protocol.RowMirrored) && !s.reading.taken, 0, exPoll, exRead)
 		add(idle && s.reading.taken, 0, exSweep)
 		add(idle && !s.away && s.cursor == s.last, 0, exAudit)
-		add(idle && !s.away && w.settles() && s.pending.Why != 0 && s.unmarked == 0, 0, exSettle)
 		add(!idle, 0, exCommit)
 		add(s.job.asOf != 0 && s.since < s.cursor, 0, exForget)
 	}
@@ -269,13 +268,13 @@ func (w *exWorld) info(s *exState) kv.LogInfo {
 
 func exEncode(s exState, out []byte) []byte {
 	out = append(out, s.last, s.written, s.artifact.cursor, s.artifact.missed, byte(s.phase), s.cursor, s.floor, s.skip, s.since, s.unmarked,
-		byte(s.pending.Why), byte(s.pending.At), s.reading.first, s.reading.last, s.reading.asked, s.reading.skipped, s.job.asOf, s.job.missed,
-		flags(s.away, s.reading.taken, s.job.settles, s.job.certain, s.job.audit))
+		byte(s.pending.Why), byte(s.pending.At), s.reading.first, s.reading.last, s.reading.asked, s.reading.skipped, s.job.asOf,
+		flags(s.away, s.reading.taken, s.job.audit))
 	for rev, m := range s.log[:s.last+1] {
 		out = append(out, m.key<<4|byte(m.op), m.age<<6|s.reading.ages[rev]<<4|flags(m.ttl, m.held, m.lapsed))
 	}
 	for k, c := range s.job.changes {
-		out = append(out, s.rows[k]<<4|s.deletes[k], s.deleted[k]<<4|flags(s.marks[k], c.set, c.confirm), c.from<<4|c.to)
+		out = append(out, s.rows[k]<<4|s.deletes[k], s.deleted[k]<<4|flags(s.marks[k], c.set), c.from<<4|c.to)
 	}
 	return out
 }

@@ -15,6 +15,7 @@ const (
 	exKept     = "any other row is removed only if it was deleted"
 	exBehind   = "no row is ahead of the cursor"
 	exDoubted  = "a kept row is right unless an audit is pending"
+	exCovered  = "the pending audit reaches the last write of a kept row that is wrong"
 	exMarked   = "a kept row that was deleted is marked, or an audit will mark it"
 	exMarks    = "only kept rows are marked, and only while an audit is pending"
 	exUndo     = "no change undoes a delete that was delivered"
@@ -24,7 +25,6 @@ const (
 
 	exEquals  = "mirrored rows come to equal the bucket, and a mirror has no doubt"
 	exFollows = "a continuing fold comes to follow the log"
-	exSettled = "a healthy artifact ends every doubt"
 )
 
 // Situations that a world must reach.
@@ -32,8 +32,6 @@ const (
 	exSwept    = "a row past its deadline is swept although the first revision has not passed it"
 	exReturned = "an older value returns"
 	exHasMark  = "a row is marked"
-	exRaced    = "a delete arrives while an artifact that has the row settles the fold"
-	exBusy     = "an artifact from before an ordinary gap settles the fold"
 	exStops    = "the fold stops"
 )
 
@@ -75,6 +73,13 @@ func (w *exWorld) properties() []modelcheck.Property[exState] {
 		modelcheck.Always(exDoubted, func(s exState) bool {
 			return !s.follows() || s.pending.Why != 0 || w.all(kept, func(k uint8) bool { return s.rows[k] == s.truth(k, exArtifact{cursor: s.last}) })
 		}),
+		modelcheck.Always(exCovered, func(s exState) bool {
+			isCovered := func(k uint8) bool {
+				truth := s.truth(k, exArtifact{cursor: s.last})
+				return s.rows[k] == truth || uint64(truth) <= s.pending.At
+			}
+			return !s.follows() || s.pending.Why == 0 || w.all(kept, isCovered)
+		}),
 		modelcheck.Always(exMarked, func(s exState) bool {
 			return !s.follows() || s.unmarked != 0 ||
 				w.all(kept, func(k uint8) bool { return s.rows[k] == 0 || s.marks[k] || s.truth(k, exArtifact{cursor: s.last}) != 0 })
@@ -109,9 +114,6 @@ func (w *exWorld) properties() []modelcheck.Property[exState] {
 	if continues {
 		all = append(all, modelcheck.FairEventually(exFollows, func(s exState) bool { return s.follows() && s.unmarked == 0 }))
 	}
-	if continues && w.exports {
-		all = append(all, modelcheck.FairEventually(exSettled, func(s exState) bool { return s.follows() && s.pending.Why == 0 }))
-	}
 	for _, name := range w.reaches {
 		all = append(all, modelcheck.Sometimes(name, exSituations[name]))
 	}
@@ -122,14 +124,7 @@ var exSituations = map[string]func(exState) bool{
 	exSwept:    func(s exState) bool { c := s.job.changes[1]; return c.set && c.to == 0 && c.from > s.first() },
 	exReturned: func(s exState) bool { c := s.job.changes[0]; return c.to != 0 && c.to < c.from },
 	exHasMark:  func(s exState) bool { return s.marks[0] },
-	exRaced: func(s exState) bool {
-		c := s.job.changes[0]
-		return s.job.settles && c.to != 0 && s.deleted[0] > s.job.asOf
-	},
-	exBusy: func(s exState) bool { // revision 4 was overwritten before its delivery
-		return s.job.certain && s.pending.Why == kv.AuditListing|kv.AuditMarkers && s.job.asOf < 4 && s.cursor > 4 && !s.log[4].held && s.log[3].held
-	},
-	exStops: func(s exState) bool { return s.phase == exStopped },
+	exStops:    func(s exState) bool { return s.phase == exStopped },
 }
 
 var (
@@ -150,9 +145,9 @@ var (
 	exAlone = exWorld{
 		name: "continue by TTL", kinds: exMixed.kinds[:2], writes: 3, ttls: true, mode: protocol.RepairContinue, reaches: []string{exHasMark},
 	}
-	exSettles = exWorld{
-		name: "continue and settle", kinds: exKeeps, writes: 4, limit: true, mode: protocol.RepairContinue, source: true, exports: true,
-		reaches: []string{exHasMark, exRaced},
+	exRestores = exWorld{
+		name: "continue and restore", kinds: exKeeps, writes: 4, limit: true, mode: protocol.RepairContinue, source: true, exports: true,
+		reaches: []string{exHasMark},
 	}
 	exDoubts = exWorld{
 		name: "artifacts with doubts", kinds: exKeeps, writes: 3, limit: true, mode: protocol.RepairContinue, source: true, exports: true, doubts: true,
@@ -167,16 +162,14 @@ var (
 )
 
 func expiryModels() (all []modelcheck.Case) {
-	for _, w := range []exWorld{exByAge, exBySize, exRelists, exByTTL, exByMarker, exPinned, exHistory, exMixed, exAlone, exSettles, exDoubts, exAgedOut, exGaps, exAuto} {
+	for _, w := range []exWorld{exByAge, exBySize, exRelists, exByTTL, exByMarker, exPinned, exHistory, exMixed, exAlone, exRestores, exDoubts, exAgedOut, exGaps, exAuto} {
 		all = append(all, modelcheck.CaseOf(w.model(), modelcheck.Options{}))
 	}
 	for _, w := range []exWorld{exByTTL, exByMarker, exPinned, exHistory, exAlone, exDoubts, exAgedOut} {
 		w.name, w.writes = w.name+", one more write", w.writes+1
 		all = append(all, modelcheck.DeepCaseOf(w.model(), modelcheck.Options{}))
 	}
-	busy := exGaps
-	busy.name, busy.writes, busy.reaches = busy.name+", one more write", busy.writes+1, []string{exBusy}
-	return append(all, modelcheck.DeepCaseOf(busy.model(), modelcheck.Options{}))
+	return all
 }
 
 func expiryMutations() (all []modelcheck.Mutation) {
@@ -222,11 +215,11 @@ func expiryMutations() (all []modelcheck.Mutation) {
 	add("no row is marked", exMixed, exMarked, exForge{unlisted: func(_ *kind, mark *bool) { *mark = false }})
 	add("a skipped eviction is not reported", exMixed, exDoubted, exForge{noSkipped: true})
 
-	add("a gap behind a re-list marks nothing", exSettles, exMarked, exForge{noRelistGap: true})
-	add("a second loss leaves the pending audit at the first", exSettles, exDoubted, exForge{moves: func(_, loss *bool) { *loss = false }})
+	add("a gap behind a re-list marks nothing", exRestores, exMarked, exForge{noRelistGap: true})
+	add("a second loss leaves the pending audit at the first", exRestores, exCovered, exForge{moves: func(_, loss *bool) { *loss = false }})
 
-	add("continue stops like auto", small(exSettles, 3), exFollows, exForge{plan: func(p *plan) { p.Mode = protocol.RepairAuto }})
-	add("a source without an artifact stops the fold", small(exSettles, 3), exFollows, exForge{plan: func(p *plan) { p.Tried = false }})
+	add("continue stops like auto", small(exRestores, 3), exFollows, exForge{plan: func(p *plan) { p.Mode = protocol.RepairAuto }})
+	add("a source without an artifact stops the fold", small(exRestores, 3), exFollows, exForge{plan: func(p *plan) { p.Tried = false }})
 	add("auto continues", exAuto, exAsked, exForge{plan: func(p *plan) { p.Mode = protocol.RepairContinue }})
 	add("the first node waits for an artifact", exAuto, exFirst, exForge{firstNode: func(_ *bool, _ *uint64, n *int) { *n = 1 }})
 	add("every new node is the first", exAuto, exAsked, exForge{firstNode: func(_ *bool, _ *uint64, n *int) { *n = 0 }})
@@ -234,14 +227,5 @@ func expiryMutations() (all []modelcheck.Mutation) {
 	add("no log is complete", exAlone, exComplete, exForge{retention: func(r *kv.Retention) { r.Complete = false }})
 	add("every log is complete", exAlone, exKept, exForge{retention: func(r *kv.Retention) { r.Complete = true }})
 
-	add("an artifact from before the gap settles", exSettles, exDoubted, exForge{allowed: func(missed, _ *uint64) { *missed = 0 }})
-	add("an artifact from before a restart settles", exSettles, exDoubted, exForge{allowed: func(_, since *uint64) { *since = 0 }})
-	add("no artifact settles", small(exSettles, 2), exSettled, exForge{allowed: func(missed, _ *uint64) { *missed = exRevs }})
-	add("a delivered delete is not looked up", exSettles, exUndo, exForge{absent: func(_, deletedAt *uint64) { *deletedAt = 0 }})
-	add("a forgotten delete counts as none", exSettles, exUndo, exForge{absent: func(since, _ *uint64) { *since = 0 }})
-	add("an age-out counts as a delete", exAgedOut, exDoubted, exForge{remembers: func(_ kv.Op, injected bool) bool { return !injected }})
-	add("an artifact's delete counts at the fold's cursor", exSettles, exDoubted, exForge{remembers: func(op kv.Op, _ bool) bool { return op == kv.OpDelete }})
-	add("a row newer than the artifact is settled", exSettles, exKept, exForge{settle: func(s *protocol.SettleSeen) { s.Cursor = exRevs }})
-	add("an artifact's doubt is not read", exDoubts, exUndo, exForge{settle: func(s *protocol.SettleSeen) { s.Doubt = 0 }})
 	return all
 }

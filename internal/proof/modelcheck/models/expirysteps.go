@@ -49,15 +49,15 @@ type exReading struct {
 
 // exChange replaces the row at revision from. 0 is no row.
 type exChange struct {
-	set, confirm bool
-	from, to     uint8
+	set      bool
+	from, to uint8
 }
 
-// exJob holds the changes of a sweep, an audit or a settlement until their commit. Deliveries may come first.
+// exJob holds the changes of a sweep or an audit until their commit. Deliveries may come first.
 type exJob struct {
-	changes                 [exKeys]exChange
-	audit, settles, certain bool
-	asOf, missed            uint8
+	changes [exKeys]exChange
+	audit   bool
+	asOf    uint8
 }
 
 // exForge holds the hooks of the mutations.
@@ -70,9 +70,7 @@ type exForge struct {
 	skips     func(asked, skipped *uint64)
 	reread    func(isValue *bool, applied *uint64)
 	unlisted  func(kind *protocol.RowKind, mark *bool)
-	allowed   func(missed, since *uint64)
 	absent    func(since, deletedAt *uint64)
-	settle    func(*protocol.SettleSeen)
 	moves     func(missing, loss *bool)
 	remembers func(op kv.Op, injected bool) bool
 
@@ -92,8 +90,6 @@ func (w *exWorld) has(kind protocol.RowKind) bool { return slices.Contains(w.kin
 
 func (w *exWorld) tables() repair.Tables { return repair.Tables{Mirror: !w.has(protocol.RowKept)} }
 
-func (w *exWorld) settles() bool { return w.mode == protocol.RepairContinue && w.source }
-
 func (w *exWorld) onGap() kv.OnGap {
 	if w.expires {
 		return kv.GapExpires
@@ -111,7 +107,7 @@ func (w *exWorld) doubt(s *exState, why kv.AuditReason, at uint8) {
 	if !protocol.GapMovesAudit(forgedPair(w.forge.moves, s.pending.Why&kv.AuditListing != 0, why&kv.AuditListing != 0)) {
 		at = 0
 	}
-	s.pending = s.pending.Add(follower.Doubts(w.tables(), why), uint64(at))
+	s.pending = s.pending.Add(follower.Doubts(w.tables(), kv.LogInfo{}, why), uint64(at))
 }
 
 func (w *exWorld) step(s *exState, verb string) {
@@ -139,12 +135,10 @@ func (w *exWorld) step(s *exState, verb string) {
 		}
 	case exAudit:
 		w.audit(s)
-	case exSettle:
-		w.settle(s)
 	case exCommit:
 		w.commit(s)
 	}
-	if verb == exForget || !s.job.audit && (!w.settles() || s.pending.Why == 0) {
+	if verb == exForget || !s.job.audit {
 		s.since, s.deletes = s.cursor, [exKeys]uint8{}
 	}
 }
@@ -382,50 +376,11 @@ func (w *exWorld) audit(s *exState) {
 	}
 }
 
-func (w *exWorld) settleAllowed(s *exState, artifact, missed uint8) bool {
-	at, since := forgedPair(w.forge.allowed, uint64(missed), uint64(s.since))
-	return protocol.SettleAllowed(protocol.Position{Revision: uint64(artifact)}, at, since, protocol.LogBounds{Last: uint64(s.last)})
-}
-
-func (w *exWorld) settle(s *exState) {
-	a := s.artifact
-	job := exJob{settles: true, certain: a.missed == 0, asOf: a.cursor, missed: uint8(s.pending.At)}
-	if !w.settleAllowed(s, a.cursor, job.missed) || s.cursor < a.cursor {
-		return
-	}
-	for k := range uint8(len(w.kinds)) {
-		row, theirs := s.rows[k], s.truth(k, a)
-		seen := protocol.SettleSeen{
-			Local:    protocol.KeyState{Present: row != 0, Revision: uint64(row)},
-			Artifact: protocol.KeyState{Present: theirs != 0, Revision: uint64(theirs)},
-			Cursor:   uint64(a.cursor), Doubt: uint64(a.missed),
-		}
-		forged(w.forge.settle, &seen)
-		switch do, known := protocol.SettleKey(seen); {
-		case !known || w.kinds[k] == protocol.RowMirrored:
-		case do == protocol.RestoreKeep:
-			job.changes[k].confirm = s.marks[k]
-		case do == protocol.RestoreTake:
-			job.changes[k] = exChange{set: true, from: row, to: theirs}
-		default:
-			job.changes[k] = exChange{set: true, from: row}
-		}
-	}
-	// An artifact is tried once, so one that can change nothing is no step.
-	after := *s
-	after.job = job
-	w.commit(&after)
-	if after != *s {
-		s.job = job
-	}
-}
-
 func (w *exWorld) commit(s *exState) {
 	job := s.job
 	s.job = exJob{}
 	for k := range uint8(len(w.kinds)) {
 		c := job.changes[k]
-		s.marks[k] = s.marks[k] && !c.confirm
 		since, deletedAt := forgedPair(w.forge.absent, uint64(s.since), uint64(s.deletes[k]))
 		switch {
 		case !c.set, s.rows[k] != c.from && !w.forge.noExpect:
@@ -434,11 +389,5 @@ func (w *exWorld) commit(s *exState) {
 		case c.from != 0 || protocol.AbsentRowMayBeSet(uint64(job.asOf), since, deletedAt):
 			w.apply(s, k, kv.OpPut, c.to, true)
 		}
-	}
-	if job.certain && w.settleAllowed(s, job.asOf, job.missed) && (protocol.AuditSettles(uint64(job.asOf), s.pending.At) || w.forge.allowed != nil) {
-		if s.pending.Why&kv.AuditListing == 0 {
-			s.pending.Why = 0
-		}
-		s.pending = kv.PendingAudit{}.Add(s.pending.Why&^kv.AuditListing, uint64(s.cursor))
 	}
 }

@@ -97,7 +97,8 @@ func (s fleetPermitState) next(a permitAction, applies bool) (fleetPermitState, 
 }
 
 // The peers model has one row, which is written at revision 1 and may be deleted, in a log that evicts. Nodes start, go
-// down, miss updates, export and restore. A node without a usable artifact goes on with a doubt.
+// down, miss updates, export and restore. A node without a usable artifact goes on with a doubt, until a whole node
+// fills it.
 
 type peer struct {
 	started, down bool
@@ -105,6 +106,10 @@ type peer struct {
 	away        bool
 	row, marked bool
 	doubt       uint64
+	// skipped is true if the node went on although the artifact was ahead of it, and no peer has filled it since.
+	skipped bool
+	// cursor is where the node went down.
+	cursor uint64
 }
 
 type peersState struct {
@@ -114,8 +119,7 @@ type peersState struct {
 	// artifact is the newest one: a copy of its exporter at revision at.
 	artifact peer
 	at       uint64
-	// lost is set when a restore deletes the row, and overwritten when an artifact without it replaces one that is whole
-	// although a whole node runs.
+	// lost is set when a restore deletes the row, and overwritten when an artifact without it replaces a whole one.
 	lost, overwritten bool
 	// deleted is set by the row's delete. marker is kv.OpDelete from then until the next eviction.
 	deleted bool
@@ -129,9 +133,9 @@ type peersAction struct {
 
 // peersRules are the functions under test.
 type peersRules struct {
-	yields   func(own, peer, artifact uint64) bool
-	improves func(own, artifact uint64, usable bool) bool
-	unseen   func(row uint64, unconfirmed bool, fold, artifact uint64) bool
+	ignoresSkip bool
+	improves    func(own, artifact uint64, usable bool) bool
+	unseen      func(row uint64, unconfirmed bool, fold, artifact uint64) bool
 	// keepsOwn is for a doubtful row of the node, and keepsExported for one of the artifact.
 	keepsOwn, keepsExported func(last kv.Op) bool
 }
@@ -139,8 +143,8 @@ type peersRules struct {
 const (
 	peersKeepRows   = "a restore does not remove a row that nobody deleted"
 	peersMarkerWins = "no node runs with a row whose delete marker is in the log"
-	peersKeepWhole  = "an artifact that lacks the row replaces no whole one that is usable, and none while a whole node runs"
-	peersStayUseful = "while a node runs, one of them can replace an unusable artifact"
+	peersKeepWhole  = "an artifact without the row replaces no whole one that is usable, or was skipped"
+	peersStayUseful = "while a node runs that has skipped nothing, it can replace an unusable artifact"
 )
 
 func (p peer) runs() bool { return p.started && !p.down && !p.away }
@@ -149,12 +153,7 @@ func (s peersState) usable() bool { return s.at == s.last }
 
 func (r peersRules) mayExport(s peersState, i int) bool {
 	own := s.nodes[i]
-	for _, other := range s.nodes {
-		if other.runs() && r.yields(own.doubt, other.doubt, s.artifact.doubt) {
-			return false
-		}
-	}
-	return own.runs() && r.improves(own.doubt, s.artifact.doubt, s.usable())
+	return own.runs() && (!own.skipped || r.ignoresSkip) && r.improves(own.doubt, s.artifact.doubt, s.usable())
 }
 
 // advance appends a message and evicts all earlier ones. marker is kv.OpDelete for the row's delete, and 0 for another key.
@@ -163,6 +162,9 @@ func (s *peersState) advance(marker kv.Op) {
 	for i := range s.nodes {
 		n := &s.nodes[i]
 		n.away = n.away || n.down
+		if n.runs() {
+			n.cursor = s.last
+		}
 		if n.runs() && marker != 0 {
 			n.row, n.marked = false, false
 		}
@@ -181,13 +183,17 @@ func (r peersRules) next(s peersState, a peersAction) (peersState, bool) {
 	case a.do == "up or down" && n.started:
 		n.down = !n.down
 	case a.do == "start" && !n.started && s.last == 1:
-		*n = peer{started: true, row: true}
+		*n = peer{started: true, row: true, cursor: 1}
 	case a.do == "go on" && !n.down && s.last > 1 && (!n.started || n.away): // also if the artifact does not fit its schema
 		row := n.row && s.marker == 0
-		*n = peer{started: true, row: row, marked: row, doubt: s.last}
+		skipped := n.skipped || s.at > n.cursor
+		*n = peer{started: true, row: row, marked: row, doubt: s.last, skipped: skipped, cursor: s.last}
+	case a.do == "fill" && n.runs() && s.nodes[1-a.node].runs() && s.nodes[1-a.node].doubt == 0:
+		*n = s.nodes[1-a.node]
 	case a.do == "restore" && !n.down && s.usable() && (!n.started || n.away):
 		was := *n
 		*n = s.artifact
+		n.skipped, n.cursor = false, s.last
 		if was.row && !n.row {
 			n.row = r.unseen(1, was.marked, was.doubt, s.artifact.doubt) && r.keepsOwn(s.marker)
 			n.marked = n.row
@@ -196,10 +202,7 @@ func (r peersRules) next(s peersState, a peersAction) (peersState, bool) {
 		}
 		s.lost = was.row && !n.row && !s.deleted
 	case a.do == "export" && r.mayExport(s, a.node):
-		s.overwritten = !n.row && s.usable() && s.artifact.doubt == 0
-		for _, other := range s.nodes {
-			s.overwritten = s.overwritten || !n.row && other.runs() && other.doubt == 0
-		}
+		s.overwritten = !n.row && s.artifact.row && s.artifact.doubt == 0 && (s.usable() || n.skipped)
 		s.artifact, s.at = *n, s.last
 	default:
 		return s, false
@@ -208,13 +211,13 @@ func (r peersRules) next(s peersState, a peersAction) (peersState, bool) {
 }
 
 func peersModel(forge func(*peersRules)) modelcheck.Model[peersState, peersAction] {
-	r := peersRules{protocol.ExportYields, protocol.ExportImproves, protocol.RowUnseenByExporter, bucket.KeepsDoubtfulRow, bucket.KeepsDoubtfulRow}
+	r := peersRules{false, protocol.ExportImproves, protocol.RowUnseenByExporter, bucket.KeepsDoubtfulRow, bucket.KeepsDoubtfulRow}
 	forge(&r)
 	return modelcheck.Model[peersState, peersAction]{
 		Name: "peers", Init: []peersState{{last: 1}},
 		Actions: func(s peersState, out []peersAction) []peersAction {
 			for i := range s.nodes {
-				for _, do := range []string{"evict", "up or down", "start", "go on", "restore", "export", "delete", "export by an earlier release"} {
+				for _, do := range []string{"evict", "up or down", "start", "go on", "fill", "restore", "export", "delete", "export by an earlier release"} {
 					out = append(out, peersAction{do, i})
 				}
 			}
@@ -231,7 +234,7 @@ func peersModel(forge func(*peersRules)) modelcheck.Model[peersState, peersActio
 			modelcheck.Always(peersStayUseful, func(s peersState) bool {
 				runs, exports := false, false
 				for i, n := range s.nodes {
-					runs, exports = runs || n.runs(), exports || r.mayExport(s, i)
+					runs, exports = runs || (n.runs() && !n.skipped), exports || r.mayExport(s, i)
 				}
 				return exports || !runs || s.usable()
 			}),
@@ -266,8 +269,12 @@ func healMutations() (all []modelcheck.Mutation) {
 	peers := func(name, property string, forge func(*peersRules)) {
 		all = append(all, modelcheck.MutationOf("peers/"+name, peersModel(forge), modelcheck.Options{}, property, 12))
 	}
-	peers("every node exports", peersKeepWhole, func(r *peersRules) { r.yields = func(_, _, _ uint64) bool { return false } })
-	peers("a usable artifact is replaced", peersKeepWhole, func(r *peersRules) { r.improves = func(_, _ uint64, _ bool) bool { return true } })
+	peers("a node exports after it has skipped the artifact", peersKeepWhole, func(r *peersRules) {
+		r.ignoresSkip = true
+	})
+	peers("a usable artifact is replaced", peersKeepWhole, func(r *peersRules) {
+		r.improves = func(_, _ uint64, _ bool) bool { return true }
+	})
 	peers("a doubt rules out an export", peersStayUseful, func(r *peersRules) { r.improves = func(own, _ uint64, _ bool) bool { return own == 0 } })
 	peers("a lower doubt proves a delete", peersKeepRows, func(r *peersRules) {
 		r.unseen = func(row uint64, _ bool, fold, artifact uint64) bool {

@@ -73,7 +73,7 @@ func lgModel(forge lgForge) modelcheck.Model[lgState, lgAction] {
 		Actions: func(_ lgState, out []lgAction) []lgAction {
 			out = append(out, lgAction{lgLose, 0})
 			for n := range uint8(lgNodes) {
-				for v := lgLook; v < lgLose; v++ {
+				for v := range lgLose {
 					out = append(out, lgAction{v, n})
 				}
 			}

@@ -11,12 +11,13 @@ import (
 // The pages model follows internal/follow/follower/pages.go: a store settles a peer's page while a writer puts and
 // deletes, and the log evicts. Both nodes keep following the log, and either may miss revisions at any time. The store
 // may forget the deletes that it remembers. Between passes the nodes may change roles, so a peer may have been filled.
+// A node with a doubt also records the deletes that it applies, until that record is full.
 //
 // A page settles each key by itself, so the model has one key. Writes to other keys only take revisions. A new store is
 // one whose first loss begins at revision 0.
 //
-// Not modelled: scopes, bare and rejected rows, confirmations, and peers of earlier releases. A loss marks the row at
-// once; the doubts model covers the time until the audit.
+// Not modelled: scopes, bare and rejected rows, and confirmations. A loss marks the row at once; the
+// doubts model covers the time until the audit.
 
 const pgMaxRevisions = 5
 
@@ -72,6 +73,9 @@ type pgNode struct {
 	// missed and lostUpTo are the Revisions and the AsOf of its kept.Missed.
 	missed   pgSet
 	lostUpTo uint8
+	// deletedAt is the key's entry in its record of deletes. hasSome is true once that lacks some.
+	deletedAt uint8
+	hasSome   bool
 }
 
 type pgPhase uint8
@@ -90,6 +94,8 @@ type pgPass struct {
 	asOf        uint8
 	own, theirs pgSet
 	listsAll    bool
+	// peerHasSome is that of the peer then.
+	peerHasSome bool
 	// page is the peer as it was when it answered, without a row that the question does not select.
 	page pgNode
 	// verdict is for the store's row of the revision expected.
@@ -136,6 +142,7 @@ const (
 	pgStoreNarrows pgAction = "the store narrows what it has missed"
 	pgPeerNarrows  pgAction = "the peer narrows what it has missed"
 	pgForgets      pgAction = "the store forgets its deletes"
+	pgFillsUp      pgAction = "the store's record of deletes is full"
 	pgSwaps        pgAction = "the nodes change roles"
 	pgBegins       pgAction = "a pass begins"
 	pgBeginsAll    pgAction = "a pass begins that lists all rows"
@@ -147,7 +154,7 @@ const (
 
 var pgActions = []pgAction{
 	pgPuts, pgDeletes, pgWritesOther, pgEvicts, pgStoreFollows, pgPeerFollows, pgStoreNarrows, pgPeerNarrows,
-	pgForgets, pgSwaps, pgBegins, pgBeginsAll, pgAnswers, pgSettles, pgCommits, pgFinishes,
+	pgForgets, pgFillsUp, pgSwaps, pgBegins, pgBeginsAll, pgAnswers, pgSettles, pgCommits, pgFinishes,
 }
 
 type pgWorld struct {
@@ -166,6 +173,8 @@ type pgForge struct {
 	peerIsBehind, storeIsBehind, trustsLaterRevisions  bool
 	ignoresRow, ignoresLoss, dropsMark, neverAsksAgain bool
 	awaitsOnlyCursor, fillsAfterLoss                   bool
+	takesNoDeletes, trustsSomeDeletes                  bool
+	accountsAfterLoss                                  bool
 }
 
 // isWorthTrying keeps the search small. It leaves out steps at times when the pass does not look at their result.
@@ -212,6 +221,8 @@ func (w *pgWorld) next(s pgState, a pgAction) (pgState, bool) {
 		w.narrow(&s, &s.peer)
 	case pgForgets:
 		s.deletesSince = s.store.cursor
+	case pgFillsUp:
+		s.store.hasSome = s.store.hasSome || (s.store.lostUpTo != 0 && p.phase == pgIdle && !w.overwrites)
 	case pgSwaps:
 		if p.phase == pgIdle {
 			s.store, s.peer, s.sawDelete, s.deletesSince = s.peer, s.store, 0, s.peer.cursor
@@ -267,6 +278,9 @@ func (w *pgWorld) follow(s *pgState, n *pgNode) (delivered uint8) {
 		n.row = pgRow{revision: delivered}
 	case pgDelete:
 		n.row = pgRow{}
+		if n.lostUpTo != 0 && !n.hasSome {
+			n.deletedAt = delivered
+		}
 	}
 	if isSettled || n.cursor == s.last {
 		n.settled = n.cursor
@@ -289,13 +303,18 @@ func (w *pgWorld) narrow(s *pgState, n *pgNode) {
 	}
 }
 
-// begin is BeginAttempt, the peer's offer and BeginPass. Any unconfirmed row, also of another key, makes it list all.
+// begin is BeginAttempt, the peer's offer, BeginPass and RecordDeletes. Any unconfirmed row, also of another key, makes
+// it list all.
 func (w *pgWorld) begin(s *pgState, listsAll bool) {
 	asOf := s.store.lostUpTo
 	isOffered := s.peer.settled >= asOf || w.forge.peerIsBehind
 	mayBegin := s.pass.phase == pgIdle && asOf != 0 && s.store.cursor >= asOf && isOffered
 	if mayBegin && (listsAll || !s.store.row.unconfirmed) {
 		s.pass = pgPass{phase: pgAsking, asOf: asOf, own: s.store.missed, theirs: s.peer.missed, listsAll: listsAll}
+		s.pass.peerHasSome = s.peer.hasSome
+		if !s.store.hasSome && !w.forge.takesNoDeletes {
+			s.store.deletedAt = max(s.store.deletedAt, s.peer.deletedAt)
+		}
 	}
 }
 
@@ -318,9 +337,11 @@ func (w *pgWorld) settle(s *pgState) {
 		return
 	}
 
+	p.page.row.unconfirmed = p.page.row.unconfirmed && !w.isAccounted(s, p.page.row)
 	seen := kept.Seen{
 		Own: s.store.row.state(), Peer: p.page.row.state(),
 		PeerUnconfirmed: p.page.row.unconfirmed, ListsAll: p.listsAll,
+		DeletedAt: uint64(s.store.deletedAt), OwnAccounted: w.isAccounted(s, s.store.row),
 	}
 	if !seen.Own.Present {
 		seen.MissedPeers = p.own.missed(p.asOf).Revisions.Has(seen.Peer.Revision)
@@ -339,6 +360,16 @@ func (w *pgWorld) settle(s *pgState) {
 	if p.verdict == kept.Leave {
 		p.end(pgCommitted)
 	}
+}
+
+// isAccounted is pageSettler.isAccounted.
+func (w *pgWorld) isAccounted(s *pgState, row pgRow) bool {
+	p, all := &s.pass, []string{""}
+	hasAllDeletes := (!s.store.hasSome && !p.peerHasSome) || w.forge.trustsSomeDeletes
+	own, theirs := p.own.missed(p.asOf), p.theirs.missed(0)
+	left := own.Filled(all, all, theirs, uint64(p.asOf))
+	mayAccount := hasAllDeletes && (s.store.lostUpTo <= p.asOf || w.forge.accountsAfterLoss)
+	return mayAccount && row.revision != 0 && kept.Accounted(uint64(row.revision), own.Gaps, theirs.Gaps, left.Gaps, 0)
 }
 
 // end drops the page.
@@ -399,5 +430,6 @@ func (w *pgWorld) finish(s *pgState) {
 		fill = kept.Missed.Filled
 	}
 	s.store.missed = pgSetOf(fill(s.store.missed.missed(s.store.lostUpTo), all, all, theirs, asOf))
+	s.store.hasSome = s.store.hasSome || s.pass.peerHasSome
 	s.pass = pgPass{}
 }

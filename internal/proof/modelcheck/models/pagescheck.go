@@ -13,6 +13,7 @@ import (
 const (
 	pgFills     = "a finished pass leaves no row missing or stale that the peer knows"
 	pgConfirms  = "a finished pass confirms a row that the peer does not doubt"
+	pgHeals     = "a finished pass leaves no doubt if the two nodes have together received each update"
 	pgKeeps     = "a page removes only a row that was deleted"
 	pgForwards  = "a row never goes back to an earlier value"
 	pgStaysGone = "a row that the store saw deleted stays away, unless neither node can know that"
@@ -32,6 +33,15 @@ func pgIsFilled(s *pgState) bool {
 		return s.peer.row.revision != last
 	}
 	return row == 0 || s.peer.row.revision != 0 || s.pass.theirs.has(row)
+}
+
+// pgIsHealed is pgHeals. pgDoubts and pgMissed then say that the row is right.
+func pgIsHealed(s *pgState) bool {
+	p, row := &s.pass, s.store.row
+	hasAllDeletes := !s.store.hasSome && !p.peerHasSome
+	isFollowedByGap := (p.own|p.theirs)>>row.revision != 0
+	isCurrent := s.store.lostUpTo == p.asOf
+	return p.own&p.theirs != 0 || !hasAllDeletes || !isFollowedByGap || !isCurrent || !row.unconfirmed
 }
 
 // pgIsRevived reports whether the store has a row that it saw deleted.
@@ -73,6 +83,7 @@ func (w pgWorld) properties() []modelcheck.Property[pgState] {
 			isVouchedFor := s.peer.row == pgRow{revision: s.store.row.revision} && s.store.lostUpTo == s.pass.asOf
 			return !isVouchedFor || !s.store.row.unconfirmed
 		}),
+		atFinish(pgHeals, pgIsHealed),
 		modelcheck.Step(pgKeeps, func(s pgState, a pgAction, after pgState) bool {
 			row := s.store.row.revision
 			return a != pgCommits || row == 0 || after.store.row.revision != 0 || s.isDeletedAfter(row)
@@ -98,11 +109,8 @@ func (w pgWorld) properties() []modelcheck.Property[pgState] {
 }
 
 func (n pgNode) appendTo(out []byte) []byte {
-	out = append(out, n.cursor, n.settled, n.row.revision, uint8(n.missed), n.lostUpTo, 0)
-	if n.row.unconfirmed {
-		out[len(out)-1] = 1
-	}
-	return out
+	out = append(out, n.cursor, n.settled, n.row.revision, uint8(n.missed), n.lostUpTo, n.deletedAt)
+	return append(out, flags(n.row.unconfirmed, n.hasSome))
 }
 
 func pgEncode(s pgState, out []byte) []byte {
@@ -111,10 +119,8 @@ func pgEncode(s pgState, out []byte) []byte {
 	}
 	p := s.pass
 	out = append(out, s.last, s.evicted, s.sawDelete, s.deletesSince)
-	out = append(out, uint8(p.phase), p.asOf, uint8(p.own), uint8(p.theirs), uint8(p.verdict), p.expected, 0)
-	if p.listsAll {
-		out[len(out)-1] = 1
-	}
+	out = append(out, uint8(p.phase), p.asOf, uint8(p.own), uint8(p.theirs), uint8(p.verdict), p.expected)
+	out = append(out, flags(p.listsAll, p.peerHasSome))
 	return p.page.appendTo(s.peer.appendTo(s.store.appendTo(out)))
 }
 
@@ -167,6 +173,12 @@ func pageMutations() (all []modelcheck.Mutation) {
 	seen("the peer doubts every row", pgConfirms, func(s *kept.Seen) { s.PeerUnconfirmed = true })
 	seen("the peer's row is never newer", pgFills, func(s *kept.Seen) { s.Own.Revision = math.MaxUint64 })
 	seen("the peer's row is always newer", pgForwards, func(s *kept.Seen) { s.Peer.Revision = math.MaxUint64 })
+
+	seen("no delete is recorded", pgDoubts, func(s *kept.Seen) { s.DeletedAt = 0 })
+	seen("no row is accounted for", pgHeals, func(s *kept.Seen) { s.OwnAccounted = false })
+	add("the peer's deletes are not taken", pgDoubts, pgForge{takesNoDeletes: true})
+	add("a row is accounted for after a later loss", pgDoubts, pgForge{accountsAfterLoss: true})
+	add("some deletes count as all", pgDoubts, pgForge{trustsSomeDeletes: true})
 
 	add("deletes are not remembered", pgStaysGone, pgForge{deletes: func(_, deletedAt *uint64) { *deletedAt = 0 }})
 	add("forgetting goes unnoticed", pgStaysGone, pgForge{deletes: func(since, _ *uint64) { *since = 0 }})

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"iter"
 
-	"github.com/typedfold/fold/internal/kv/parting"
+	"github.com/typedfold/fold/internal/kv/diverge"
 	"github.com/typedfold/fold/internal/proof/modelcheck"
 	"github.com/typedfold/fold/runtime/kv"
 )
@@ -123,7 +123,7 @@ type partingAction struct {
 }
 
 type partingForge struct {
-	seen func(*parting.KeySeen)
+	seen func(*diverge.KeySeen)
 	// trustsMark hides the messages up to the mark, as if a comparison did not look for one that both logs share.
 	trustsMark bool
 	// marksAhead moves the mark although the mirror lags.
@@ -161,20 +161,20 @@ func (f partingForge) next(s partingState, a partingAction) (partingState, bool)
 }
 
 func (f partingForge) compare(s partingState) partingState {
-	differs := func(seen parting.KeySeen) bool {
+	differs := func(seen diverge.KeySeen) bool {
 		if f.seen != nil {
 			f.seen(&seen)
 		}
-		return parting.Differs(seen)
+		return diverge.Differs(seen)
 	}
-	pair := parting.Pair{Mirror: s.mirror, Origin: s.origin}
+	pair := diverge.Pair{Mirror: s.mirror, Origin: s.origin}
 	if f.trustsMark && s.mark <= s.origin.last {
 		forged := s.origin
 		copy(forged.at[:s.mark+1], s.mirror.at[:])
 		pair.Origin = forged
 	}
-	last := parting.Result{Mark: uint64(s.mark)}
-	r, _ := parting.CompareOnce(context.Background(), pair, last, differs) // these logs don't fail
+	last := diverge.Result{Mark: uint64(s.mark)}
+	r, _ := diverge.CompareOnce(context.Background(), pair, last, differs) // these logs don't fail
 	s.mark = uint8(r.Mark)
 	if f.marksAhead {
 		s.mark = uint8(r.Through)
@@ -220,7 +220,7 @@ func partingMutations() (all []modelcheck.Mutation) {
 	add := func(name, violates string, f partingForge) {
 		all = append(all, modelcheck.MutationOf("parting/"+name, partingModel(f), modelcheck.Options{}, violates, 12))
 	}
-	type seen = parting.KeySeen
+	type seen = diverge.KeySeen
 	add("only revisions are compared", partingFound, partingForge{seen: func(s *seen) {
 		s.Mirror.UnixNano = s.Origin.UnixNano
 	}})

@@ -34,7 +34,7 @@ func permitModel(forge func(*protocol.PermitSeen)) modelcheck.Model[permitState,
 	}
 	start := protocol.Position{Log: 1, Revision: 1}
 	return modelcheck.Model[permitState, permitAction]{
-		Name: "permit", Init: []permitState{{PermitSeen: protocol.PermitSeen{Fold: start, Log: start}}},
+		Name: "permit", Init: []permitState{{Fold: start, Log: start}},
 		Actions: func(_ permitState, out []permitAction) []permitAction {
 			return append(out, "write", "rewind", "re-create", "follow", "permit", "adopt")
 		},
@@ -67,7 +67,7 @@ func (s permitState) next(a permitAction, applies bool) (permitState, bool) {
 		s.Fold.Revision, s.advanced = s.Fold.Revision+1, true
 		return s, s.Fold.Log == s.Log.Log && s.Fold.Revision <= s.Log.Revision
 	case "permit":
-		s = permitState{PermitSeen: protocol.PermitSeen{From: s.Fold, To: s.Log, Fold: s.Fold, Log: s.Log}}
+		s = permitState{From: s.Fold, To: s.Log, Fold: s.Fold, Log: s.Log}
 	case "adopt":
 		s.Fold, s.adopted, s.advanced = protocol.Position{Log: s.Log.Log}, true, false
 		return s, applies

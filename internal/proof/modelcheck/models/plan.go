@@ -3,7 +3,7 @@ package models
 import (
 	"fmt"
 
-	"github.com/typedfold/fold/internal/fold/plan"
+	"github.com/typedfold/fold/internal/fold/write/plan"
 	"github.com/typedfold/fold/internal/proof/modelcheck"
 )
 

@@ -108,7 +108,7 @@ func (w reconcileWorld) actions(s reconcileState, out []reconcileAction) []recon
 		}
 	}
 	for queue, q := range s.queues {
-		add(q.Next() == 0, reconcileAction{do: "take", queue: queue})
+		add(q.Next() <= 0, reconcileAction{do: "take", queue: queue})
 		add(q.Next() > 0 && q.Next() != reconcile.Never, reconcileAction{do: "take later", queue: queue})
 	}
 	add(w.cleanup && s.cleanupStep < 4 && s.queues[0].Untried() == 0, reconcileAction{do: "clean"})
@@ -227,7 +227,7 @@ func (w reconcileWorld) model() modelcheck.Model[reconcileState, reconcileAction
 	start := reconcileState{rows: [2]reconcileRow{{spec: 1}}, faults: w.faults}
 	for range w.queues {
 		q := reconcile.NewQueue(reconcile.Limits{Workers: 2, FirstBackoff: 1, LongestBackoff: 1})
-		q.List(reconcileKey(0))
+		q.List(reconcileKey(0), false)
 		start.queues = append(start.queues, q)
 	}
 	return modelcheck.Model[reconcileState, reconcileAction]{

@@ -3,13 +3,13 @@ package models
 import (
 	"fmt"
 
-	"github.com/typedfold/fold/internal/node/place"
+	"github.com/typedfold/fold/internal/node/storedir"
 	"github.com/typedfold/fold/internal/proof/modelcheck"
 	"github.com/typedfold/fold/runtime/protocol"
 )
 
 // The reload model has one row, a log that can lose it in every way, a peer that may export it, and a node whose store is
-// damaged at any time. The tests of package place cover a crash while the files are moved.
+// damaged at any time. The tests of package storedir cover a crash while the files are moved.
 
 type reloadState struct {
 	inLog, inArtifact bool // where the row is, besides the store
@@ -47,8 +47,8 @@ func (s reloadState) dispensable() bool {
 	return s.inLog || (s.sawEviction || s.showsLimit) && (s.mirror || s.inArtifact)
 }
 
-func (s reloadState) seen() place.Seen {
-	seen := place.Seen{
+func (s reloadState) seen() storedir.Seen {
+	seen := storedir.Seen{
 		Answered: !s.down, Exists: !s.gone, OriginKnown: !s.originLost, Permitted: s.permitted, Mirror: s.mirror,
 		Evicted: s.showsLimit || s.sawEviction, Artifact: s.inArtifact, Emptied: s.empty, Creates: s.creates,
 	}
@@ -58,7 +58,7 @@ func (s reloadState) seen() place.Seen {
 	return seen
 }
 
-func (s reloadState) next(a reloadAction, forge func(reloadState, *place.Seen)) (reloadState, bool) {
+func (s reloadState) next(a reloadAction, forge func(reloadState, *storedir.Seen)) (reloadState, bool) {
 	before := s
 	switch a {
 	case "outage":
@@ -86,14 +86,14 @@ func (s reloadState) next(a reloadAction, forge func(reloadState, *place.Seen)) 
 	case "start":
 		seen := s.seen()
 		forge(s, &seen)
-		if s.damaged && place.Decide(seen) == place.Reload {
+		if s.damaged && storedir.Decide(seen) == storedir.Reload {
 			s.replaced, s.lost = true, !s.dispensable()
 		}
 	}
 	return s, s != before && !before.replaced
 }
 
-func reloadModel(forge func(reloadState, *place.Seen)) modelcheck.Model[reloadState, reloadAction] {
+func reloadModel(forge func(reloadState, *storedir.Seen)) modelcheck.Model[reloadState, reloadAction] {
 	return modelcheck.Model[reloadState, reloadAction]{
 		Name: "reload",
 		Init: []reloadState{
@@ -116,24 +116,24 @@ func reloadModel(forge func(reloadState, *place.Seen)) modelcheck.Model[reloadSt
 }
 
 func reloadModels() []modelcheck.Case {
-	return []modelcheck.Case{modelcheck.CaseOf(reloadModel(func(reloadState, *place.Seen) {}), modelcheck.Options{})}
+	return []modelcheck.Case{modelcheck.CaseOf(reloadModel(func(reloadState, *storedir.Seen) {}), modelcheck.Options{})}
 }
 
 func reloadMutations() (all []modelcheck.Mutation) {
-	add := func(name, property string, forge func(reloadState, *place.Seen)) {
+	add := func(name, property string, forge func(reloadState, *storedir.Seen)) {
 		all = append(all, modelcheck.MutationOf("reload/"+name, reloadModel(forge), modelcheck.Options{}, property, 10))
 	}
-	add("no answer is needed", reloadKeeps, func(_ reloadState, s *place.Seen) { s.Answered = true })
-	add("a missing bucket is accepted", reloadKeeps, func(_ reloadState, s *place.Seen) { s.Exists = true })
-	add("an unknown origin is trusted", reloadKeeps, func(_ reloadState, s *place.Seen) { s.OriginKnown = true })
-	add("the log is not compared", reloadKeeps, func(_ reloadState, s *place.Seen) { s.Identity = protocol.LogSame })
-	add("the cursor's eviction is ignored", reloadKeeps, func(w reloadState, s *place.Seen) { s.Evicted = w.showsLimit })
-	add("the log's eviction is ignored", reloadKeeps, func(w reloadState, s *place.Seen) { s.Evicted = w.sawEviction })
-	add("a purge is ignored", reloadKeeps, func(_ reloadState, s *place.Seen) { s.Emptied = false })
-	add("no peer is asked", reloadHeals, func(_ reloadState, s *place.Seen) { s.Artifact = false })
-	add("a mirror needs evicted rows", reloadHeals, func(_ reloadState, s *place.Seen) { s.Mirror = false })
-	add("the permit is not read", reloadHeals, func(_ reloadState, s *place.Seen) { s.Permitted = false })
-	add("every row counts as transient", reloadKeeps, func(_ reloadState, s *place.Seen) { s.Transient = true })
-	add("transient rows need a permit", reloadHeals, func(_ reloadState, s *place.Seen) { s.Transient = false })
+	add("no answer is needed", reloadKeeps, func(_ reloadState, s *storedir.Seen) { s.Answered = true })
+	add("a missing bucket is accepted", reloadKeeps, func(_ reloadState, s *storedir.Seen) { s.Exists = true })
+	add("an unknown origin is trusted", reloadKeeps, func(_ reloadState, s *storedir.Seen) { s.OriginKnown = true })
+	add("the log is not compared", reloadKeeps, func(_ reloadState, s *storedir.Seen) { s.Identity = protocol.LogSame })
+	add("the cursor's eviction is ignored", reloadKeeps, func(w reloadState, s *storedir.Seen) { s.Evicted = w.showsLimit })
+	add("the log's eviction is ignored", reloadKeeps, func(w reloadState, s *storedir.Seen) { s.Evicted = w.sawEviction })
+	add("a purge is ignored", reloadKeeps, func(_ reloadState, s *storedir.Seen) { s.Emptied = false })
+	add("no peer is asked", reloadHeals, func(_ reloadState, s *storedir.Seen) { s.Artifact = false })
+	add("a mirror needs evicted rows", reloadHeals, func(_ reloadState, s *storedir.Seen) { s.Mirror = false })
+	add("the permit is not read", reloadHeals, func(_ reloadState, s *storedir.Seen) { s.Permitted = false })
+	add("every row counts as transient", reloadKeeps, func(_ reloadState, s *storedir.Seen) { s.Transient = true })
+	add("transient rows need a permit", reloadHeals, func(_ reloadState, s *storedir.Seen) { s.Transient = false })
 	return all
 }

@@ -1,7 +1,7 @@
 package models
 
 import (
-	"github.com/typedfold/fold/internal/fold/restore"
+	"github.com/typedfold/fold/internal/fold/recovery/restore"
 	"github.com/typedfold/fold/internal/proof/modelcheck"
 	"github.com/typedfold/fold/runtime/protocol"
 )

@@ -3,7 +3,7 @@ package models
 import (
 	"fmt"
 
-	"github.com/typedfold/fold/internal/fold/owners"
+	"github.com/typedfold/fold/internal/fold/sessions"
 	"github.com/typedfold/fold/internal/proof/modelcheck"
 )
 
@@ -27,7 +27,7 @@ type revivedState struct {
 
 type revivedAction string
 
-func (s revivedState) next(a revivedAction, forge func(*owners.ListedRow)) (revivedState, bool) {
+func (s revivedState) next(a revivedAction, forge func(*sessions.ListedRow)) (revivedState, bool) {
 	was := s
 	switch {
 	case a == "a put is sent" && s.puts < revivedPuts:
@@ -44,7 +44,7 @@ func (s revivedState) next(a revivedAction, forge func(*owners.ListedRow)) (revi
 	case a == "the node lists":
 		s.listed = s.row
 	case a == "the node decides":
-		seen := owners.ListedRow{Current: true, Held: s.held, Writing: s.sent}
+		seen := sessions.ListedRow{Current: true, Held: s.held, Writing: s.sent}
 		forge(&seen)
 		if unwanted, sure := seen.Unwanted(); !unwanted {
 			s.listed = 0
@@ -60,7 +60,7 @@ func (s revivedState) next(a revivedAction, forge func(*owners.ListedRow)) (revi
 	return s, s != was
 }
 
-func revivedModel(forge func(*owners.ListedRow)) modelcheck.Model[revivedState, revivedAction] {
+func revivedModel(forge func(*sessions.ListedRow)) modelcheck.Model[revivedState, revivedAction] {
 	return modelcheck.Model[revivedState, revivedAction]{
 		Name: "revived",
 		Init: []revivedState{{}},
@@ -78,15 +78,15 @@ func revivedModel(forge func(*owners.ListedRow)) modelcheck.Model[revivedState, 
 }
 
 func revivedModels() []modelcheck.Case {
-	return []modelcheck.Case{modelcheck.CaseOf(revivedModel(func(*owners.ListedRow) {}), modelcheck.Options{})}
+	return []modelcheck.Case{modelcheck.CaseOf(revivedModel(func(*sessions.ListedRow) {}), modelcheck.Options{})}
 }
 
 func revivedMutations() (all []modelcheck.Mutation) {
-	add := func(name, property string, forge func(*owners.ListedRow)) {
+	add := func(name, property string, forge func(*sessions.ListedRow)) {
 		all = append(all, modelcheck.MutationOf("revived/"+name, revivedModel(forge), modelcheck.Options{}, property, 12))
 	}
-	add("a write in flight is ignored", revivedKeeps, func(r *owners.ListedRow) { r.Writing = false })
-	add("held rows are ignored", revivedKeeps, func(r *owners.ListedRow) { r.Held = false })
-	add("every row counts as held", revivedGoes, func(r *owners.ListedRow) { r.Held = true })
+	add("a write in flight is ignored", revivedKeeps, func(r *sessions.ListedRow) { r.Writing = false })
+	add("held rows are ignored", revivedKeeps, func(r *sessions.ListedRow) { r.Held = false })
+	add("every row counts as held", revivedGoes, func(r *sessions.ListedRow) { r.Held = true })
 	return all
 }

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/owners"
+	"github.com/typedfold/fold/internal/fold/sessions"
 	"github.com/typedfold/fold/internal/proof/modelcheck"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -184,7 +184,7 @@ func (s *seState) clean(a string, f seForge) {
 
 // remove removes the key up to the revision that the cleaner saw, if that is due.
 func (s *seState) remove(f seForge) {
-	due := owners.Removable(s.sawKey.ended, time.Duration(s.silence.For), seTTL) || f.removesEarly
+	due := sessions.Removable(s.sawKey.ended, time.Duration(s.silence.For), seTTL) || f.removesEarly
 	if !due || s.key.rev > s.sawKey.rev && !f.removesAlways {
 		return
 	}

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/owners"
+	"github.com/typedfold/fold/internal/fold/sessions"
 	"github.com/typedfold/fold/internal/proof/modelcheck"
 	"github.com/typedfold/fold/runtime/protocol"
 )
@@ -12,7 +12,7 @@ import (
 // The hold model has an owner that relies on its session by its own clock, and a cleaner. A heartbeat and its acknowledgement
 // take any time, and the acknowledgement may be lost. The owner may pause. The cleaner counts at any time.
 
-// hoTTL is in ticks. It is too short for the margin of owners.HeldFor, so the rule must hold without that.
+// hoTTL is in ticks. It is too short for the margin of sessions.HeldFor, so the rule must hold without that.
 const hoTTL = 6
 
 type hoBeat uint8
@@ -44,7 +44,7 @@ const (
 	hoAgain  = "a session that has not ended can be held again"
 )
 
-func (s hoState) inTime() bool { return owners.HeldFor(time.Duration(s.age), hoTTL) > 0 }
+func (s hoState) inTime() bool { return sessions.HeldFor(time.Duration(s.age), hoTTL) > 0 }
 
 func (s hoState) held(f hoForge) bool { return !s.timerFired && (f.trustsTimer || s.inTime()) }
 

@@ -193,7 +193,7 @@ func (m settledWorld) model() modelcheck.Model[settledState, settledAction] {
 		Name: name, Init: []settledState{{w: protocol.StartWhole(0, 0)}}, Next: m.next,
 		Actions: func(_ settledState, out []settledAction) []settledAction {
 			for i := range uint8(2*settledKeys - 1) { // the key outside the scope is only put
-				out = append(out, settledAction{settledMessage: settledMessage{key: i % settledKeys, removes: i >= settledKeys}})
+				out = append(out, settledAction{key: i % settledKeys, removes: i >= settledKeys})
 			}
 			for _, step := range []string{"copy", "deliver", "drain", "read the head", "look ahead", "lose the watch"} {
 				out = append(out, settledAction{name: step})

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/typedfold/fold/internal/fold/unique"
+	"github.com/typedfold/fold/internal/fold/write/unique"
 	"github.com/typedfold/fold/internal/kv/bucket"
 	"github.com/typedfold/fold/internal/proof/modelcheck"
 )

@@ -3,7 +3,7 @@ package models
 import (
 	"slices"
 
-	"github.com/typedfold/fold/internal/fold/unique"
+	"github.com/typedfold/fold/internal/fold/write/unique"
 )
 
 // This file has the steps of a writer in the unique model. Each step makes at most one request that others can affect.

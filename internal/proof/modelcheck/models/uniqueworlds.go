@@ -1,7 +1,7 @@
 package models
 
 import (
-	"github.com/typedfold/fold/internal/fold/unique"
+	"github.com/typedfold/fold/internal/fold/write/unique"
 	"github.com/typedfold/fold/internal/proof/modelcheck"
 )
 

@@ -164,7 +164,7 @@ func (m wholeWorld) model() modelcheck.Model[wholeState, wholeAction] {
 		Name: name, Init: []wholeState{{w: protocol.StartWhole(0, 0)}}, Next: m.next,
 		Actions: func(_ wholeState, out []wholeAction) []wholeAction {
 			for i := range uint8(3 * wholeKeys) {
-				out = append(out, wholeAction{wholeMessage: wholeMessage{key: i % wholeKeys, part: i / wholeKeys}})
+				out = append(out, wholeAction{key: i % wholeKeys, part: i / wholeKeys})
 			}
 			return append(out, wholeAction{name: "deliver"}, wholeAction{name: "read the head"}, wholeAction{name: "look ahead"}, wholeAction{name: "lose the watch"},
 				wholeAction{name: "drain"})

@@ -86,13 +86,14 @@ func transferRate(run transfer, callers int, accounts func(caller int) []string)
 
 // transfers measures Transact beside etcd's STM, and beside a batch that is written by hand.
 func transfers() {
-	single := startBoth()
-	compareTransfers("Transfers", func(string) server { return single[0] }, single[1])
+	const syncs = "sync_interval: always"
+	single := startNATS(syncs)
+	compareTransfers("Transfers, synced", func(string) server { return single }, startEtcd())
 	rig.KillAll()
 
-	cluster, etcd := rig.StartNATSCluster(3), etcdLeader(startEtcdCluster(3))
+	cluster, etcd := rig.StartNATSCluster(3, syncs), etcdLeader(startEtcdCluster(3))
 	primary := func(bucket string) server { return server{"fold", synthetic.CreateBucket(cluster, bucket)} }
-	compareTransfers("Transfers, three replicas", primary, etcd)
+	compareTransfers("Transfers, synced, three replicas", primary, etcd)
 }
 
 func compareTransfers(line string, natsFor func(bucket string) server, etcd server) {

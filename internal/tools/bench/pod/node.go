@@ -11,7 +11,7 @@ import (
 	"github.com/typedfold/fold"
 	"github.com/typedfold/fold/examples/routes/gen/routes/v1/routesv1fold"
 	"github.com/typedfold/fold/internal/tools/bench/rig"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/protocol"
 	"github.com/typedfold/fold/runtime/store/pebblestore"
 )
@@ -22,7 +22,7 @@ func runNode(ctx context.Context, step, url, dir string) {
 	happened := make(chan struct{})
 	hook := func(context.Context, []routesv1fold.RouteEvent) error { return nil }
 	options := []fold.Option{
-		fold.Hooks(routesv1fold.RouteDesc, nil, hook),
+		fold.Hooks(routesv1fold.RouteDesc, nil, hook), fold.KeepEvictedRows(),
 		func(c *fold.Config) { c.Store.Memory = &pebblestore.Memory{Bytes: int64(*budgetMiB) << 20} },
 		report(step, sync.OnceFunc(func() { close(happened) })),
 	}

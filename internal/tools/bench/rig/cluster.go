@@ -18,15 +18,15 @@ func FreeAddresses(n int) (addresses []string) {
 
 // StartNATSCluster starts n servers, whose names are their indexes. One server is no cluster.
 // It does not wait for their election.
-func StartNATSCluster(n int) (servers []Server) {
+func StartNATSCluster(n int, settings ...string) (servers []Server) {
 	if n == 1 {
-		return []Server{StartNATS(TempDir())}
+		return []Server{StartNATS(TempDir(), settings...)}
 	}
 	const form = "server_name: \"%d\"\ncluster {\nname: bench\nno_advertise: true\nlisten: %q\nroutes: [%s]\n}\n"
 	addresses := FreeAddresses(n)
 	routes := `"nats://` + strings.Join(addresses, `", "nats://`) + `"`
 	for i, address := range addresses {
-		s := startNATS(fmt.Sprintf(form, i, address, routes), TempDir())
+		s := startNATS(fmt.Sprintf(form, i, address, routes), TempDir(), settings...)
 		s.AwaitLog("Listening for route connections on " + address)
 		servers = append(servers, s)
 	}

@@ -11,8 +11,6 @@ import (
 	"encoding/json"
 	"flag"
 	"fmt"
-	"io/fs"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"runtime/debug"
@@ -23,17 +21,12 @@ import (
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"github.com/typedfold/fold/internal/node/heal"
 	"github.com/typedfold/fold/internal/tools/bench/rig"
 	"github.com/typedfold/fold/runtime/artifact"
-	"github.com/typedfold/fold/runtime/artifact/objects/dir"
-	"github.com/typedfold/fold/runtime/kv"
-	"github.com/typedfold/fold/runtime/lease"
 	"github.com/typedfold/fold/runtime/natskv"
-	"github.com/typedfold/fold/runtime/store/pebblestore"
 )
 
-const bucketName, leaseKey = "edge", "export.edge"
+const bucketName = "edge"
 
 const allSteps = "load,reads,updates,kill,behind,export,bootstrap,repair,late,audit,pebble,upgrade,index,moves"
 
@@ -258,8 +251,6 @@ func newestArtifact() artifact.Manifest {
 	return rig.Must(artifact.Parse(rig.Must(os.ReadFile(pointer))))
 }
 
-func leases() jetstream.KeyValue { return rig.Must(js.KeyValue(ctx, bucketName+"-artifacts")) }
-
 func exportNote() string {
 	m := newestArtifact()
 	return fmt.Sprintf("%d files, %.0f B a row", len(m.Files), float64(m.Size())/float64(*rows))
@@ -269,21 +260,6 @@ func export() {
 	exporter = start("export", "a", "artifacts")
 	exporter.AwaitLog("artifact published")
 	exporter.end("Export round", *rows, exportNote())
-}
-
-// askForExport asks for an artifact as a node does. It then removes the older one to save disk space.
-func askForExport() {
-	old, published := newestArtifact(), strings.Count(exporter.Log(), "artifact published")
-	log := rig.Must(natskv.LazyBind(js, bucketName, natskv.BucketConfig{}))
-	peer := heal.Config{JS: js, Bucket: bucketName, Log: log, Dir: rig.TempDir(), Logger: slog.Default()}
-	objects := rig.Must(dir.Open(filepath.Join(root, "artifacts"), dir.Options{}))
-	artifacts := rig.Must(heal.NewArtifacts(peer, objects, kv.Scope{}, pebblestore.Kind()))
-	for ; strings.Count(exporter.Log(), "artifact published") == published; time.Sleep(100 * time.Millisecond) {
-		rig.Check(artifacts.Source.AskPeers(ctx, kv.Cursor{}))
-	}
-	eachFile(filepath.Join(root, "artifacts"), fmt.Sprintf("%016x-*", old.Rank()), func(path string, _ fs.FileInfo) {
-		rig.Check(os.Remove(path))
-	})
 }
 
 func bootstrap() {
@@ -316,8 +292,11 @@ func repairNote(s answer) string {
 
 func repairs() {
 	missOnePercent()
-	exporter.begin("export-again")
-	askForExport()
+	stopExporter()
+	rig.Check(os.RemoveAll(filepath.Join(root, "artifacts")))
+	rig.Check(os.Mkdir(filepath.Join(root, "artifacts"), 0o700))
+	exporter = start("export-again", "a", "artifacts")
+	exporter.AwaitLog("artifact published")
 	exporter.end("Export round after that", *rows, exportNote())
 	b := start("repair", "b", "artifacts")
 	b.ask("applied", lastRevision())
@@ -327,18 +306,12 @@ func repairs() {
 	checkRows(b.dir())
 }
 
-// late is a repair for which the newest artifact is too old. The peer is well, but a node that has died holds the
-// lease.
+// late is a repair for which the newest artifact is too old, so the rows come in pages.
 func late() {
 	missOnePercent()
-	rig.Check(leases().Delete(ctx, leaseKey))
-	side := rig.Must(natskv.LazyBind(js, bucketName+"-artifacts", natskv.BucketConfig{}))
-	dead := rig.Must(lease.New(lease.Options{Bucket: side, Key: leaseKey, Holder: "dead"}))
-	_, _, err := dead.TryAcquire(ctx, time.Hour)
-	rig.Check(err)
 	b := start("late", "b", "artifacts")
 	b.ask("applied", lastRevision())
-	b.end("The same, but it must ask for the export, and a dead node has the lease", *rows, repairNote(b.ask("status")))
+	b.end("The same, but from a peer's pages", *rows, repairNote(b.ask("status")))
 	b.stop()
 	checkRows(b.dir())
 }

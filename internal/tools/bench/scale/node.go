@@ -31,7 +31,7 @@ import (
 	plainv1 "github.com/typedfold/fold/internal/testkit/foldtest/gen/unindexed/v1"
 	plain "github.com/typedfold/fold/internal/testkit/foldtest/gen/unindexed/v1/unindexedv1fold"
 	"github.com/typedfold/fold/internal/tools/bench/rig"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 	"github.com/typedfold/fold/runtime/artifact/objects/dir"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/natskv"
@@ -85,6 +85,7 @@ func runNode(url, root, name string, words []string) {
 		declared.Deprecated = new(true)
 	}
 	profile(*firstProfile)
+	options = append(options, fold.KeepEvictedRows())
 	db := rig.Must(fold.Open(ctx, nc, filepath.Join(root, name), plain.Unindexed, options...))
 	go logChanges(db)
 	out, in := json.NewEncoder(os.Stdout), bufio.NewScanner(os.Stdin)

@@ -80,8 +80,7 @@ func classify(err error) error {
 	if bloberror.HasCode(err, bloberror.ContainerNotFound, bloberror.ContainerBeingDeleted) {
 		return fmt.Errorf("%w: %w", objects.ErrNoBucket, err)
 	}
-	var answer *azcore.ResponseError
-	if errors.As(err, &answer) {
+	if answer, ok := errors.AsType[*azcore.ResponseError](err); ok {
 		return blobstore.ByStatus(answer.StatusCode, err)
 	}
 	return blobstore.ByCode(err)

@@ -131,7 +131,7 @@ func TestConditionThatCantBeSet(t *testing.T) {
 		}
 	}
 	d.BeforePut = func(func(any) bool, blobstore.Parts) error { return errRaced }
-	g, err = blobstore.New(memblob.OpenBucket(nil), "memblob", d, blobstore.Options{Options: objects.Options{Backoff: 1}})
+	g, err = blobstore.New(memblob.OpenBucket(nil), "memblob", d, blobstore.Options{Backoff: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -196,7 +196,7 @@ func TestPartsFollowTheHint(t *testing.T) {
 		}
 		return nil
 	}}
-	o := blobstore.Options{PartSize: 5 << 20, Parallel: 2, Options: objects.Options{Backoff: 1}}
+	o := blobstore.Options{PartSize: 5 << 20, Parallel: 2, Backoff: 1}
 	g, err := blobstore.New(memblob.OpenBucket(nil), "memblob", d, o)
 	if err != nil {
 		t.Fatal(err)
@@ -221,7 +221,7 @@ type says struct {
 func (s *says) Size() int64 { return s.size }
 
 func TestOptions(t *testing.T) {
-	for _, bad := range []blobstore.Options{{PartSize: -1}, {PartSize: 1 << 20}, {Parallel: -1}, {Options: objects.Options{Stall: -time.Second}}} {
+	for _, bad := range []blobstore.Options{{PartSize: -1}, {PartSize: 1 << 20}, {Parallel: -1}, {Stall: -time.Second}} {
 		if _, err := blobstore.New(memblob.OpenBucket(nil), "memblob", blobstore.Driver{}, bad); err == nil {
 			t.Errorf("%+v is taken", bad)
 		}

@@ -109,8 +109,7 @@ func classify(err error) error {
 	if errors.Is(err, storage.ErrBucketNotExist) {
 		return fmt.Errorf("%w: %w", objects.ErrNoBucket, err)
 	}
-	var answer *googleapi.Error
-	if errors.As(err, &answer) {
+	if answer, ok := errors.AsType[*googleapi.Error](err); ok {
 		return blobstore.ByStatus(answer.Code, err)
 	}
 	return blobstore.ByCode(err)

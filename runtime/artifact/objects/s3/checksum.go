@@ -42,8 +42,7 @@ func checksumRefusal(err error) error {
 		return nil
 	}
 	code := ""
-	var api smithy.APIError
-	if errors.As(err, &api) {
+	if api, ok := errors.AsType[smithy.APIError](err); ok {
 		code = api.ErrorCode()
 	}
 	switch status := answer.HTTPStatusCode(); {

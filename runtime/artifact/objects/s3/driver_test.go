@@ -39,9 +39,7 @@ func between(t *testing.T, place string, handle func(w http.ResponseWriter, r *h
 			return
 		}
 		defer func() { _ = answer.Body.Close() }()
-		for name, values := range answer.Header {
-			w.Header()[name] = values
-		}
+		maps.Copy(w.Header(), answer.Header)
 		w.WriteHeader(answer.StatusCode)
 		_, _ = io.Copy(w, answer.Body)
 	})
@@ -131,9 +129,7 @@ func ignoredConditions(t *testing.T, server *s3test.Server) {
 			w.Header().Set("ETag", `"d41d8cd98f00b204e9800998ecf8427e"`)
 			return
 		}
-		for name, values := range answer.Header() {
-			w.Header()[name] = values
-		}
+		maps.Copy(w.Header(), answer.Header())
 		w.WriteHeader(answer.Code)
 		_, _ = w.Write(answer.Body.Bytes())
 	})

@@ -53,8 +53,8 @@ func (m *mock) open(t *testing.T) objects.Store {
 		BaseEndpoint: &server.URL, Region: "r", UsePathStyle: true, Retryer: aws.NopRetryer{},
 		Credentials: credentials.NewStaticCredentialsProvider("key", "secret", ""),
 	})
-	o := s3.Options{Checksums: aws.RequestChecksumCalculationWhenRequired}
-	o.Backoff = 1
+	o := s3.Options{Checksums: aws.RequestChecksumCalculationWhenRequired,
+		Backoff: 1}
 	o.PartSize, o.Parallel = 5<<20, 2 // as in a small container
 	s, err := s3.Open(client, "backup", o)
 	must(t, err)

@@ -176,8 +176,7 @@ func classify(err error) error {
 	if denied := denial(err); denied != nil {
 		return denied
 	}
-	var api smithy.APIError
-	if errors.As(err, &api) {
+	if api, ok := errors.AsType[smithy.APIError](err); ok {
 		if kind := codes[api.ErrorCode()]; kind != nil {
 			return fmt.Errorf("%w: %w", kind, err)
 		}
@@ -219,8 +218,7 @@ func (d *driver) clean(ctx context.Context, prefix string, olderThan time.Durati
 
 func (d *driver) abort(ctx context.Context, u types.MultipartUpload) error {
 	_, err := d.client.AbortMultipartUpload(ctx, &s3.AbortMultipartUploadInput{Bucket: &d.bucket, Key: u.Key, UploadId: u.UploadId})
-	var gone *types.NoSuchUpload
-	if errors.As(err, &gone) {
+	if _, ok := errors.AsType[*types.NoSuchUpload](err); ok {
 		return nil
 	}
 	return err

@@ -20,7 +20,7 @@ import (
 	"github.com/typedfold/fold/internal/testkit/foldtest/gen/unindexed/v1/unindexedv1fold"
 	"github.com/typedfold/fold/internal/tools/bench/ordinary/script"
 	"github.com/typedfold/fold/internal/tools/bench/rig"
-	runtime "github.com/typedfold/fold/runtime"
+	"github.com/typedfold/fold/runtime"
 )
 
 var ctx = context.Background()

@@ -31,6 +31,7 @@ type Tenant struct {
 	Deleted       bool                   `protobuf:"varint,2,opt,name=deleted,proto3" json:"deleted,omitempty"`
 	Emptied       bool                   `protobuf:"varint,3,opt,name=emptied,proto3" json:"emptied,omitempty"`
 	MaxApps       uint32                 `protobuf:"varint,4,opt,name=max_apps,json=maxApps,proto3" json:"max_apps,omitempty"` // 0 means no limit
+	Apps          uint32                 `protobuf:"varint,5,opt,name=apps,proto3" json:"apps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -89,6 +90,13 @@ func (x *Tenant) GetEmptied() bool {
 func (x *Tenant) GetMaxApps() uint32 {
 	if x != nil {
 		return x.MaxApps
+	}
+	return 0
+}
+
+func (x *Tenant) GetApps() uint32 {
+	if x != nil {
+		return x.Apps
 	}
 	return 0
 }
@@ -217,12 +225,13 @@ var File_admin_v1_admin_proto protoreflect.FileDescriptor
 
 const file_admin_v1_admin_proto_rawDesc = "" +
 	"\n" +
-	"\x14admin/v1/admin.proto\x12\badmin.v1\x1a\x15fold/v1/options.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x86\x01\n" +
+	"\x14admin/v1/admin.proto\x12\badmin.v1\x1a\x15fold/v1/options.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xa4\x01\n" +
 	"\x06Tenant\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\adeleted\x18\x02 \x01(\bR\adeleted\x12\"\n" +
 	"\aemptied\x18\x03 \x01(\bB\b\xca\xc8\xf2\xb7\f\x02\x10\x01R\aemptied\x12\x19\n" +
-	"\bmax_apps\x18\x04 \x01(\rR\amaxApps:\x13\xca\xc8\xf2\xb7\f\r\n" +
+	"\bmax_apps\x18\x04 \x01(\rR\amaxApps\x12\x1c\n" +
+	"\x04apps\x18\x05 \x01(\rB\b\xca\xc8\xf2\xb7\f\x02\x10\x01R\x04apps:\x13\xca\xc8\xf2\xb7\f\r\n" +
 	"\vtenant.{id}\"\xf3\x01\n" +
 	"\x03App\x12\x16\n" +
 	"\x06tenant\x18\x01 \x01(\tR\x06tenant\x12\x12\n" +

@@ -188,6 +188,67 @@ func (x *Policy) GetWriter() string {
 	return ""
 }
 
+// Agent has both an owner and a unique value.
+type Agent struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Address       string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
+	Session       string                 `protobuf:"bytes,3,opt,name=session,proto3" json:"session,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Agent) Reset() {
+	*x = Agent{}
+	mi := &file_owned_v1_owned_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Agent) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Agent) ProtoMessage() {}
+
+func (x *Agent) ProtoReflect() protoreflect.Message {
+	mi := &file_owned_v1_owned_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Agent.ProtoReflect.Descriptor instead.
+func (*Agent) Descriptor() ([]byte, []int) {
+	return file_owned_v1_owned_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *Agent) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Agent) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *Agent) GetSession() string {
+	if x != nil {
+		return x.Session
+	}
+	return ""
+}
+
 var File_owned_v1_owned_proto protoreflect.FileDescriptor
 
 const file_owned_v1_owned_proto_rawDesc = "" +
@@ -205,7 +266,14 @@ const file_owned_v1_owned_proto_rawDesc = "" +
 	"\x06Policy\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06writer\x18\x02 \x01(\tR\x06writer:\x1c\xca\xc8\xf2\xb7\f\x16\n" +
-	"\vpolicy.{id}\x1a\acontrolBJZHgithub.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1;ownedv1b\x06proto3"
+	"\vpolicy.{id}\x1a\acontrol\"\x90\x01\n" +
+	"\x05Agent\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
+	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x18\n" +
+	"\asession\x18\x03 \x01(\tR\asession:?\xca\xc8\xf2\xb7\f9\n" +
+	"\fagent.{name}\x1a\x06agents2\x17\n" +
+	"\n" +
+	"by_address\x12\aaddress\x18\x01\xaa\x01\asessionBJZHgithub.com/typedfold/fold/internal/testkit/foldtest/gen/owned/v1;ownedv1b\x06proto3"
 
 var (
 	file_owned_v1_owned_proto_rawDescOnce sync.Once
@@ -219,11 +287,12 @@ func file_owned_v1_owned_proto_rawDescGZIP() []byte {
 	return file_owned_v1_owned_proto_rawDescData
 }
 
-var file_owned_v1_owned_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
+var file_owned_v1_owned_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
 var file_owned_v1_owned_proto_goTypes = []any{
 	(*Tunnel)(nil), // 0: owned.v1.Tunnel
 	(*Note)(nil),   // 1: owned.v1.Note
 	(*Policy)(nil), // 2: owned.v1.Policy
+	(*Agent)(nil),  // 3: owned.v1.Agent
 }
 var file_owned_v1_owned_proto_depIdxs = []int32{
 	0, // [0:0] is the sub-list for method output_type
@@ -244,7 +313,7 @@ func file_owned_v1_owned_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_owned_v1_owned_proto_rawDesc), len(file_owned_v1_owned_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   3,
+			NumMessages:   4,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -124,6 +124,44 @@ type (
 	// UnimplementedPolicyHooks implements PolicyHooks with methods that do nothing. Avoid embedding it:
 	// it hides a missing or misspelt method from the compiler. Without LoadPolicy, a restart skips the stored rows.
 	UnimplementedPolicyHooks struct{}
+	// AgentKey is the key "agent.{name}" in bucket "agents".
+	AgentKey struct{ Name string }
+	// AgentTable reads this node's rows, also while the server is down. It is safe for concurrent use.
+	// To get one, pass the schema of bucket "agents" to fold.Open, and use Tables.Agent of the result.
+	// The embedded table has more methods, such as Has, Keys, First, Last and Rejected.
+	// Agent has both an owner and a unique value.
+	AgentTable struct {
+		*runtime.Table[AgentKey, *ownedv1.Agent]
+	}
+	// AgentWriter writes rows to the bucket. It is safe for concurrent use.
+	// After fold.Open, Tables.Agent has its methods, and a write returns once reads on this node see it.
+	AgentWriter struct {
+		*runtime.Writer[AgentKey, *ownedv1.Agent]
+	}
+	// AgentRow is a row with its Key, Value, Rev, Time and Expires. Stale is set if a newer value was rejected.
+	AgentRow = runtime.Row[AgentKey, *ownedv1.Agent]
+	// AgentRows yields each AgentRow with an error, which you must check.
+	AgentRows = runtime.Rows[AgentKey, *ownedv1.Agent]
+	// AgentEvent is a change of the row at Key. New is its value, which is shared: don't change it.
+	// The other fields are Op, Gone, Rev, Time, Reason and Hydrating. The method Old returns the value before.
+	// For an apply hook, use fold.Follow and fold.Events with AgentDesc. There, a nil New means the row is gone.
+	AgentEvent = runtime.Event[AgentKey, *ownedv1.Agent]
+	// AgentRev is the revision of one row, for a conditional write. It has Seq, Key, KeyString and String.
+	AgentRev = runtime.Rev[AgentKey]
+	// AgentPrefix selects rows by the first parts of their keys; see AgentAll.
+	AgentPrefix = runtime.Prefix[AgentKey]
+	// AgentOption configures the table for a program that uses package runtime directly.
+	AgentOption = runtime.TableOption
+	// AgentHooks is for WithAgentHooks; see also fold.Follow. Implement both methods, or use AgentHookFuncs.
+	AgentHooks interface {
+		LoadAgent(context.Context, AgentRows) error     // the rows on disk, before the first apply; it can't reject one
+		ApplyAgent(context.Context, []AgentEvent) error // the changes, in revision order, before they are committed
+	}
+	// AgentHookFuncs implements AgentHooks with two functions. Either may be nil.
+	AgentHookFuncs runtime.Hooks[AgentKey, *ownedv1.Agent]
+	// UnimplementedAgentHooks implements AgentHooks with methods that do nothing. Avoid embedding it:
+	// it hides a missing or misspelt method from the compiler. Without LoadAgent, a restart skips the stored rows.
+	UnimplementedAgentHooks struct{}
 )
 
 // TunnelDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
@@ -136,6 +174,9 @@ var NoteDesc = runtime.FillDescOf(ParseNoteKey, NoteKeyOf, func(m *ownedv1.Note,
 
 // PolicyDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
 var PolicyDesc = runtime.DescOf(ParsePolicyKey, PolicyKeyOf)
+
+// AgentDesc names the table in options such as fold.Resident, fold.Follow and fold.Derive.
+var AgentDesc = runtime.DescOf(ParseAgentKey, AgentKeyOf)
 
 // AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
 func (k TunnelKey) AppendKey(dst []byte) ([]byte, error) {
@@ -627,5 +668,181 @@ func (h PolicyHookFuncs) LoadPolicy(ctx context.Context, rows PolicyRows) error 
 
 // ApplyPolicy calls h.Apply, unless that is nil.
 func (h PolicyHookFuncs) ApplyPolicy(ctx context.Context, events []PolicyEvent) error {
+	return runtime.CallHook(ctx, h.Apply, events)
+}
+
+// AppendKey appends the NATS key to dst. It returns an error if a part can't be encoded.
+func (k AgentKey) AppendKey(dst []byte) ([]byte, error) {
+	return runtime.WriteKey(dst, "agent").ESC(k.Name).End()
+}
+
+// String returns the NATS key.
+func (k AgentKey) String() string { return runtime.KeyString(k) }
+
+// ParseAgentKey parses a NATS key of the table.
+func ParseAgentKey(key string) (AgentKey, error) {
+	r := runtime.ReadKey(key, "agent")
+	return runtime.ParsedKey(&r, AgentKey{Name: r.ESC("name")})
+}
+
+// AgentKeyOf returns the key of a row.
+func AgentKeyOf(m *ownedv1.Agent) (AgentKey, error) {
+	return AgentKey{Name: m.GetName()}, nil
+}
+
+// AgentAll selects every row of the table.
+func AgentAll() AgentPrefix { return runtime.PrefixOf(AgentKey{}, 1) }
+
+// Get returns the row at key as a new message, or false if there is none.
+func (t AgentTable) Get(ctx context.Context, key AgentKey) (*ownedv1.Agent, bool, error) {
+	return t.Table.Get(ctx, key)
+}
+
+// GetRow is like Get, and also returns the row's revision and time.
+func (t AgentTable) GetRow(ctx context.Context, key AgentKey) (AgentRow, bool, error) {
+	return t.Table.GetRow(ctx, key)
+}
+
+// Peek returns the row at key from memory, without I/O. The message is shared, so don't change it.
+// It does not allocate, unless a host or a path in the key is not in its canonical spelling,
+// such as a host in upper case or with a final dot.
+// Peek panics without the option fold.Resident(AgentDesc), and on a table from At.
+func (t AgentTable) Peek(key AgentKey) (*ownedv1.Agent, bool) { return t.Table.Peek(key) }
+
+// List yields the rows of a prefix, such as AgentAll(), in the order of their NATS keys.
+// The options are fold.Limit, fold.Page, fold.Reverse and fold.KeysOnly.
+func (t AgentTable) List(ctx context.Context, prefix AgentPrefix, opts ...runtime.ReadOption) iter.Seq2[AgentRow, error] {
+	return t.Table.List(ctx, prefix, opts...)
+}
+
+// PeekAll yields the rows of List from memory, under the rules of Peek. They are those of one commit.
+// The first call puts the whole table in order. A prefix that List refuses has no rows.
+func (t AgentTable) PeekAll(prefix AgentPrefix) iter.Seq2[AgentKey, *ownedv1.Agent] {
+	return t.Table.PeekAll(prefix)
+}
+
+// Range yields the rows between two bounds in key order. Make a bound with fold.Incl, fold.Excl or fold.Unbounded.
+func (t AgentTable) Range(ctx context.Context, from runtime.Bound[AgentKey], to runtime.Bound[AgentKey], opts ...runtime.ReadOption) iter.Seq2[AgentRow, error] {
+	return t.Table.Range(ctx, from, to, opts...)
+}
+
+// Count returns the number of rows in a prefix. The node maintains the count of the whole table, and scans any other prefix.
+func (t AgentTable) Count(ctx context.Context, prefix AgentPrefix) (uint64, error) {
+	return t.Table.Count(ctx, prefix)
+}
+
+// Watch yields each change under the prefixes after its commit, in revision order. Without prefixes it watches the whole table.
+// Pass fold.WithInitial to get the existing rows first. Watch ends with the error of ctx, with fold.ErrLagged
+// if the caller is too slow, or with fold.ErrStopped.
+func (t AgentTable) Watch(ctx context.Context, prefixes []AgentPrefix, opts ...runtime.WatchOption) iter.Seq2[AgentEvent, error] {
+	return t.Table.Watch(ctx, prefixes, opts...)
+}
+
+// Reconcile calls f for every row, and again when a row changes, until ctx ends or the node stops. row is nil once it is gone.
+// Use it for outside work, since the node never waits for f. A call that fails is retried, so f must be idempotent.
+// Calls for different keys run concurrently. See fold.Workers, fold.RetryBackoff and fold.AfterFirstPass.
+func (t AgentTable) Reconcile(ctx context.Context, f func(ctx context.Context, key AgentKey, row *ownedv1.Agent) error, opts ...runtime.ReconcileOption) error {
+	return t.Table.Reconcile(ctx, f, opts...)
+}
+
+// At returns the table as of a snapshot. It is valid until the snapshot is closed.
+func (t AgentTable) At(s *runtime.Snapshot) AgentTable { return AgentTable{t.Table.At(s)} }
+
+// GetByAddress returns the row with this address, or a *fold.NotUniqueError if there are several.
+func (t AgentTable) GetByAddress(ctx context.Context, address string) (AgentRow, bool, error) {
+	return runtime.GetIndex[AgentKey, *ownedv1.Agent](ctx, t.Table, "by_address", runtime.NewIndexKey(runtime.AppendESC(nil, address), nil))
+}
+
+// PeekByAddress returns the row of GetByAddress from memory, as Peek does. It returns false if there are several.
+func (t AgentTable) PeekByAddress(address string) (*ownedv1.Agent, bool) {
+	m, ok := runtime.PeekUnique(t.Table, "by_address", runtime.NewIndexKey(runtime.AppendESC(make([]byte, 0, 256), address), nil)).(*ownedv1.Agent)
+	return m, ok
+}
+
+// Put writes the row, whether or not it exists. It replaces the whole value.
+func (w AgentWriter) Put(ctx context.Context, row *ownedv1.Agent) (AgentRev, error) {
+	return w.Writer.Put(ctx, row)
+}
+
+// Create writes a new row. If the row exists, the error matches fold.ErrConflict.
+func (w AgentWriter) Create(ctx context.Context, row *ownedv1.Agent) (AgentRev, error) {
+	return w.Writer.Create(ctx, row)
+}
+
+// Update writes the row if it is still at rev, which GetRow or a write returned. Otherwise the error matches fold.ErrConflict.
+func (w AgentWriter) Update(ctx context.Context, row *ownedv1.Agent, rev AgentRev) (AgentRev, error) {
+	return w.Writer.Update(ctx, row, rev)
+}
+
+// Mutate reads the row from the bucket, and writes what f returns. If the row has changed meanwhile, it calls f again.
+// For a row that does not exist, f receives only the key's fields. f may change and return its argument.
+// The row expires when it would have, unless the writer has fold.WithTTL, which starts a new TTL.
+func (w AgentWriter) Mutate(ctx context.Context, key AgentKey, f func(row *ownedv1.Agent, exists bool) (*ownedv1.Agent, error)) (AgentRev, error) {
+	return w.Writer.Mutate(ctx, key, f)
+}
+
+// Delete removes the row at key. fold.Purge removes its earlier values too.
+// A missing row is no error, except with fold.At, or if the key never existed and this node has the row under
+// another spelling of a host, path or IP range. That error matches fold.ErrDuplicate.
+func (w AgentWriter) Delete(ctx context.Context, key AgentKey, opts ...runtime.DeleteOption) error {
+	return w.Writer.Delete(ctx, key, opts...)
+}
+
+// PutIn adds a Put to an atomic batch, which a DB's NewBatch returns.
+func (w AgentWriter) PutIn(batch *runtime.Batch, row *ownedv1.Agent) { w.Writer.PutIn(batch, row) }
+
+// CreateIn adds a Create to an atomic batch. Commit fails if the row exists.
+func (w AgentWriter) CreateIn(batch *runtime.Batch, row *ownedv1.Agent) {
+	w.Writer.CreateIn(batch, row)
+}
+
+// UpdateIn adds an Update to an atomic batch. Commit fails unless the row is at rev.
+func (w AgentWriter) UpdateIn(batch *runtime.Batch, row *ownedv1.Agent, rev AgentRev) {
+	w.Writer.UpdateIn(batch, row, rev)
+}
+
+// DeleteIn adds a Delete to an atomic batch.
+func (w AgentWriter) DeleteIn(batch *runtime.Batch, key AgentKey, opts ...runtime.DeleteOption) {
+	w.Writer.DeleteIn(batch, key, opts...)
+}
+
+// Plan compares rows with those in the bucket, and writes nothing. The plan's Apply writes the differences.
+// It also deletes the other rows under the prefixes prune, except those of sessions.
+func (w AgentWriter) Plan(ctx context.Context, rows []*ownedv1.Agent, prune ...AgentPrefix) (*runtime.Plan[AgentKey, *ownedv1.Agent], error) {
+	return w.Writer.Plan(ctx, rows, prune...)
+}
+
+// RegisterAgent adds the table to a builder that has not started. With fold.Open it is not needed.
+func RegisterAgent(b *runtime.Builder, opts ...AgentOption) (AgentTable, error) {
+	t, err := runtime.Register(b, AgentDesc, opts...)
+	return AgentTable{t}, err
+}
+
+// NewAgentWriter returns a writer for a program without a local copy. Its writes wait for no node.
+func NewAgentWriter(b runtime.Bucket, opts ...runtime.WriterOption) AgentWriter {
+	return AgentWriter{runtime.NewWriter(b, AgentDesc, opts...)}
+}
+
+// ParseAgent parses one entry of the bucket. It needs no running node.
+func ParseAgent(r runtime.RawEntry) (AgentEvent, *runtime.Rejection) { return AgentDesc.Parse(r) }
+
+// WithAgentHooks sets the table's hooks. For fold.Open, pass the result to fold.UseHooks.
+func WithAgentHooks(h AgentHooks) AgentOption {
+	return runtime.HooksOf[AgentHookFuncs](h, AgentHooks.LoadAgent, AgentHooks.ApplyAgent)
+}
+
+// LoadAgent does nothing.
+func (UnimplementedAgentHooks) LoadAgent(context.Context, AgentRows) error { return nil }
+
+// ApplyAgent does nothing.
+func (UnimplementedAgentHooks) ApplyAgent(context.Context, []AgentEvent) error { return nil }
+
+// LoadAgent calls h.Load, unless that is nil.
+func (h AgentHookFuncs) LoadAgent(ctx context.Context, rows AgentRows) error {
+	return runtime.CallHook(ctx, h.Load, rows)
+}
+
+// ApplyAgent calls h.Apply, unless that is nil.
+func (h AgentHookFuncs) ApplyAgent(ctx context.Context, events []AgentEvent) error {
 	return runtime.CallHook(ctx, h.Apply, events)
 }

@@ -138,9 +138,11 @@ func (d *purgeDetector) clearWithoutOldRows() error {
 	return err
 }
 
-// gapIsConfirmed reports whether fold confirm asks to end the report of the gap that ends at a revision.
+// gapIsConfirmed reports whether fold confirm asks to end the report of the gap that ends at a revision. A node
+// with peers leaves that to Attempt.Confirm, which also ends the rest of its doubt. The command returns when the report
+// ends, so the first of the two would otherwise decide how much is confirmed.
 func (f *Follower) gapIsConfirmed(upTo uint64) bool {
-	if f.storePath == "" {
+	if f.storePath == "" || f.cfg.HasPeers {
 		return false
 	}
 	text, _ := os.ReadFile(store.SidePath(f.storePath, layout.ConfirmedGapFile))

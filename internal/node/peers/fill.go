@@ -210,6 +210,9 @@ func (x *filler) attempt(ctx context.Context) (err error) {
 	if x.f.Lack() != nil {
 		x.Logger.Info("fold: this node no longer waits for rows", "bucket", x.Bucket)
 	}
+	if !a.AwaitsRows {
+		defer x.listen(false) // the groups go by the doubt, which may have ended
+	}
 	return a.End(ctx)
 }
 

@@ -46,6 +46,7 @@ func (x *filler) confirm(ctx context.Context) error {
 	if err := a.Confirm(ctx); err != nil {
 		return err
 	}
+	x.listen(false) // in its old group, a node that still has the doubt could get the questions for this one
 	x.Logger.Info("fold: an operator has confirmed the rows of this node", "bucket", x.Bucket, "revision", a.AsOf)
 	return a.End(ctx)
 }

@@ -18,7 +18,6 @@ import (
 	"github.com/typedfold/fold/internal/follow/condition"
 	"github.com/typedfold/fold/internal/follow/follower"
 	"github.com/typedfold/fold/internal/row/secret"
-	"github.com/typedfold/fold/internal/store/layout"
 	"github.com/typedfold/fold/internal/sys/backoff"
 	"github.com/typedfold/fold/runtime/kv"
 	"github.com/typedfold/fold/runtime/store"
@@ -223,6 +222,10 @@ func (r *reconciler) awaitLastingBar(ctx context.Context) error {
 // listKeys subscribes to the changes, and then lists the keys.
 func (r *reconciler) listKeys(ctx context.Context, q *reconcile.Queue) error {
 	r.t.feed.add(r.sub)
+	removedSince, err := r.t.removals.Since(ctx, r.t.store, time.Now())
+	if err != nil {
+		return err
+	}
 	for row, err := range r.all(ctx, KeysOnly()).each {
 		if err != nil {
 			return err
@@ -231,7 +234,7 @@ func (r *reconciler) listKeys(ctx context.Context, q *reconcile.Queue) error {
 		if err != nil {
 			return err
 		}
-		q.List(key, time.Since(row.time) <= layout.RemovalsLast)
+		q.List(key, !row.time.Before(removedSince))
 	}
 	return r.listUnserved(ctx, q)
 }

@@ -18,6 +18,7 @@ import (
 func (k *tableSink) appendRemovalOps(ops []store.Op, t *table, batches []*follower.Batch) ([]store.Op, error) {
 	var keys []string
 	now := time.Now()
+	earliest := now
 	for _, b := range batches {
 		events := t.partOf(b).events
 		for i := range events {
@@ -29,12 +30,16 @@ func (k *tableSink) appendRemovalOps(ops []store.Op, t *table, batches []*follow
 			if err != nil {
 				return ops, err
 			}
-			if isNews {
-				keys = append(keys, u.Key)
+			if !isNews {
+				continue
+			}
+			keys = append(keys, u.Key)
+			if u.UnixNano != 0 && u.Time().Before(earliest) {
+				earliest = u.Time()
 			}
 		}
 	}
-	return t.removals.AppendOps(ops, k.store, keys, now)
+	return t.removals.AppendOps(ops, k.store, keys, earliest, now)
 }
 
 // isNewRemoval reports whether a removal is recent, or removes a row that the store still has after a long absence.

@@ -63,21 +63,13 @@ type entry struct {
 	place    place
 	lane     laneID
 
-	untried  bool // it counts for Queue.untried
-	listedAs listedAs
-	dirty    bool // it was written after its last job began
-	forced   bool // it needs a call even if the row is equal to the one seen
-	absent   bool // it has had no row at some time, so a cleanup may take it for an orphan
+	untried bool // it counts for Queue.untried
+	removal bool // it has come from ListRemoved
+	recent  bool // it may have been written after the delete of such a key
+	dirty   bool // it was written after its last job began
+	forced  bool // it needs a call even if the row is equal to the one seen
+	absent  bool // it has had no row at some time, so a cleanup may take it for an orphan
 }
-
-// listedAs says how an entry has come into the first pass.
-type listedAs uint8
-
-const (
-	asOther listedAs = iota
-	asRecentRow
-	asRemoval
-)
 
 type place uint8
 
@@ -94,11 +86,7 @@ func NewQueue(l Limits) *Queue { return &Queue{limits: l, entries: map[string]*e
 // List adds the key of a row to the first pass. isRecent is true if it may have been written after a removed key's
 // delete. All calls of List come first, then those of ListRejected, then those of ListRemoved, and then all others.
 func (q *Queue) List(key string, isRecent bool) {
-	e := &entry{key: key, again: -1} // ahead of the removals, which are due at 0
-	if isRecent {
-		e.listedAs = asRecentRow
-	}
-	q.list(e)
+	q.list(&entry{key: key, recent: isRecent, again: -1}) // ahead of the removals, which are due at 0
 }
 
 func (q *Queue) list(e *entry) {
@@ -121,7 +109,7 @@ func (q *Queue) ListRejected(key string) {
 func (q *Queue) ListRemoved(key string) {
 	if q.entries[key] == nil {
 		q.removals++
-		q.list(&entry{key: key, absent: true, listedAs: asRemoval})
+		q.list(&entry{key: key, absent: true, removal: true})
 	}
 }
 
@@ -129,7 +117,7 @@ func (q *Queue) ListRemoved(key string) {
 func (q *Queue) revisit(now time.Duration) {
 	for _, e := range q.entries {
 		switch {
-		case e.listedAs != asRecentRow, e.failures > 0:
+		case !e.recent, e.failures > 0:
 		case e.place == idle, e.place == queued:
 			if e.place == queued {
 				heap.Remove(&q.lanes[e.lane], int(e.position))
@@ -165,8 +153,8 @@ func (q *Queue) Changed(key string, c Change, now time.Duration) {
 	if c&Removed != 0 {
 		e.forced, e.absent = true, true
 	}
-	if hasAppeared := c&Put != 0 && e.absent; hasAppeared && q.removals > 0 && e.listedAs == asOther {
-		e.listedAs = asRecentRow
+	if c&Put != 0 && q.removals > 0 {
+		e.recent = true
 	}
 	q.markDirty(e, now)
 }
@@ -304,7 +292,7 @@ func (q *Queue) Finish(j Job, o Outcome, now time.Duration) (spins bool) {
 	if e.untried {
 		e.untried = false
 		q.untried--
-		if e.listedAs == asRemoval {
+		if e.removal {
 			if q.removals--; q.removals == 0 {
 				q.revisit(now)
 			}

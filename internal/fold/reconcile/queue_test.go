@@ -148,26 +148,31 @@ func TestRemovalsFollowTheRowsAndPrecedeASecondCallOfRecentOnes(t *testing.T) {
 	}
 }
 
-func TestARowThatAppearsDuringTheFirstPassIsVisitedAfterItsDeletes(t *testing.T) {
-	q := oneWorker()
-	q.List("first", false)
-	q.ListRemoved("old")
-	var calls []string
-	for now := time.Second; now < 20*time.Second; now += time.Second {
-		j, ok := q.Take(now, free)
-		if !ok {
-			continue
+func TestARowThatIsWrittenDuringTheFirstPassIsVisitedAfterItsDeletes(t *testing.T) {
+	for written, want := range map[string][]string{
+		"new":   {"first", "new", "old", "new"},
+		"first": {"first", "first", "old", "first"},
+	} {
+		q := oneWorker()
+		q.List("first", false)
+		q.ListRemoved("old")
+		var calls []string
+		for now := time.Second; now < 20*time.Second; now += time.Second {
+			j, ok := q.Take(now, free)
+			if !ok {
+				continue
+			}
+			if calls = append(calls, j.Key); len(calls) == 1 {
+				q.Changed(written, Put, now)
+			}
+			var o Outcome
+			if j.Key == "old" {
+				o.Seen = Gone
+			}
+			q.Finish(j, o, now)
 		}
-		if calls = append(calls, j.Key); len(calls) == 1 {
-			q.Changed("new", Put, now)
+		if !slices.Equal(calls, want) {
+			t.Errorf("after a write of %q, got the calls %q, want %q", written, calls, want)
 		}
-		var o Outcome
-		if j.Key == "old" {
-			o.Seen = Gone
-		}
-		q.Finish(j, o, now)
-	}
-	if want := []string{"first", "new", "old", "new"}; !slices.Equal(calls, want) {
-		t.Errorf("got the calls %q, want %q", calls, want)
 	}
 }

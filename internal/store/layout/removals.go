@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -14,7 +15,8 @@ import (
 // This file has each table's list of the keys that were removed lately, for a Reconcile that begins afterwards.
 //
 // The list has one meta record for each commit that removes rows. Its name is "removed.", the table's message, a
-// space, and a removalStamp. Its value has the keys, with a space between two.
+// space, and a removalStamp. Its value has the keys, with a space between two. If the node has learned of one of those
+// deletes late, the value begins with "@", the time of the earliest in Unix seconds, and a space. No key begins so.
 
 const (
 	// RemovalsLast is how long a key stays in the list, unless maxRemovals later ones have followed it.
@@ -23,7 +25,11 @@ const (
 	// The list is pruned only once it exceeds a limit by this much, so that few commits have to read it.
 	spareTime, spareRemovals = time.Hour, maxRemovals / 10
 
+	// lateAfter is the age at which a delete counts as late.
+	lateAfter = time.Hour
+
 	stampFormat = "%016x %016x"
+	latePrefix  = "@"
 )
 
 // removalStamp describes one record of the list.
@@ -39,7 +45,7 @@ func (s removalStamp) isDue(total uint64, now time.Time) bool {
 	return s.end+maxRemovals <= total || now.Sub(time.Unix(s.unix, 0)) > RemovalsLast
 }
 
-// Removals maintains the list of one table. Only Each may be called concurrently with other methods.
+// Removals maintains the list of one table. Only Each and Since may be called concurrently with other methods.
 type Removals struct {
 	// Message is the full name of the table's message.
 	Message string
@@ -75,9 +81,11 @@ func (r *Removals) each(
 	})
 }
 
-// AppendOps appends the ops that add the keys which a commit removes, and that prune the list. Call Applied if the
-// commit succeeds.
-func (r *Removals) AppendOps(ops []store.Op, g store.Getter, keys []string, now time.Time) (_ []store.Op, err error) {
+// AppendOps appends the ops that add the keys which a commit removes, and that prune the list. earliest is the time
+// of the first of their deletes. Call Applied if the commit succeeds.
+func (r *Removals) AppendOps(
+	ops []store.Op, g store.Getter, keys []string, earliest, now time.Time,
+) (_ []store.Op, err error) {
 	if !r.stored.isKnown {
 		if r.stored, err = r.readBounds(g); err != nil {
 			return ops, err
@@ -101,7 +109,11 @@ func (r *Removals) AppendOps(ops []store.Op, g store.Getter, keys []string, now 
 	if b.first.end == 0 {
 		b.first = added
 	}
-	return append(ops, store.Op{Key: r.key(added), Value: []byte(strings.Join(keys, " "))}), nil
+	var value []byte
+	if now.Sub(earliest) > lateAfter {
+		value = fmt.Appendf(nil, latePrefix+"%d ", earliest.Unix())
+	}
+	return append(ops, store.Op{Key: r.key(added), Value: append(value, strings.Join(keys, " ")...)}), nil
 }
 
 // Applied records that the ops of the last AppendOps were committed.
@@ -142,6 +154,32 @@ func (r *Removals) prune(ops []store.Op, g store.Getter, now time.Time) ([]store
 
 // Each visits the keys in the list, the latest first. A key may be repeated, and may have a row again.
 func (r *Removals) Each(ctx context.Context, g store.Getter, now time.Time, visit func(key string) error) error {
+	return r.eachCurrent(ctx, g, now, func(_ time.Time, keys []byte) error {
+		for _, key := range slices.Backward(bytes.Split(keys, []byte(" "))) {
+			if err := visit(string(key)); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// Since returns a time that precedes the deletes of all keys in the list.
+func (r *Removals) Since(ctx context.Context, g store.Getter, now time.Time) (time.Time, error) {
+	since := now.Add(-RemovalsLast)
+	err := r.eachCurrent(ctx, g, now, func(deletedSince time.Time, _ []byte) error {
+		if deletedSince.Before(since) {
+			since = deletedSince
+		}
+		return nil
+	})
+	return since, err
+}
+
+// eachCurrent visits the records that are not due, the latest first.
+func (r *Removals) eachCurrent(
+	ctx context.Context, g store.Getter, now time.Time, visit func(deletedSince time.Time, keys []byte) error,
+) error {
 	all := store.WithPrefix(r.prefix())
 	all.Reverse = true
 	var total uint64
@@ -153,11 +191,16 @@ func (r *Removals) Each(ctx context.Context, g store.Getter, now time.Time, visi
 		if err != nil {
 			return false, err
 		}
-		for _, key := range slices.Backward(bytes.Split(keys, []byte(" "))) {
-			if err := visit(string(key)); err != nil {
-				return false, err
+
+		deletedSince := time.Unix(s.unix, 0).Add(-lateAfter)
+		if late, isLate := bytes.CutPrefix(keys, []byte(latePrefix)); isLate {
+			late, keys, _ = bytes.Cut(late, []byte(" "))
+			unix, err := strconv.ParseInt(string(late), 10, 64)
+			if err != nil {
+				return false, fmt.Errorf("%w: record %q", store.ErrCorrupt, it.Key())
 			}
+			deletedSince = time.Unix(unix, 0)
 		}
-		return true, nil
+		return true, visit(deletedSince, keys)
 	})
 }

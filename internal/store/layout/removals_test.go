@@ -28,8 +28,10 @@ func newRemovalList(t *testing.T, meta map[string]string) *removalList {
 
 func (l *removalList) restart() { l.Removals = layout.Removals{Message: "t.Row"} }
 
-func (l *removalList) commit(keys ...string) []store.Op {
-	ops := testkit.Value(l.AppendOps(nil, l.store, keys, l.now))
+func (l *removalList) commit(keys ...string) []store.Op { return l.commitLate(0, keys...) }
+
+func (l *removalList) commitLate(by time.Duration, keys ...string) []store.Op {
+	ops := testkit.Value(l.AppendOps(nil, l.store, keys, l.now.Add(-by), l.now))
 	testkit.Must(l.t, l.store.Apply(l.t.Context(), &store.Batch{Ops: ops}, l.store.Cursor()))
 	l.Applied()
 	return ops
@@ -67,11 +69,35 @@ func TestFormatOfRemovals(t *testing.T) {
 	l.want("a.4 a.3 a.2 a.1", 2)
 }
 
+func TestFormatOfLateRemovals(t *testing.T) {
+	l := newRemovalList(t, nil)
+	op := l.commitLate(72*time.Hour, "a.1", "a.2")[0]
+	testkit.Released(t, "late removals", op.Value, "@1610353536 a.1 a.2")
+	l.want("a.2 a.1", 1)
+}
+
+func TestSincePrecedesEveryListedDelete(t *testing.T) {
+	l := newRemovalList(t, nil)
+	wantAge := func(want time.Duration) {
+		t.Helper()
+		if got := l.now.Sub(testkit.Value(l.Since(t.Context(), l.store, l.now))); got != want {
+			t.Errorf("got a time %v ago, want %v ago", got, want)
+		}
+	}
+
+	l.commitLate(72*time.Hour, "a")
+	l.now = l.now.Add(2 * time.Hour)
+	l.commitLate(time.Hour, "b")
+	wantAge(74 * time.Hour)
+	l.now = l.now.Add(24 * time.Hour)
+	wantAge(25 * time.Hour)
+}
+
 func TestRemovalsLastForADay(t *testing.T) {
 	l := newRemovalList(t, nil)
 	l.commit("a")
 	l.now = l.now.Add(12 * time.Hour)
-	testkit.Value(l.AppendOps(nil, l.store, []string{"of a failed commit"}, l.now))
+	testkit.Value(l.AppendOps(nil, l.store, []string{"of a failed commit"}, l.now, l.now))
 	l.commit("b")
 	l.restart()
 	l.commit("c")

@@ -155,8 +155,28 @@ func TestASlowNodeIsAskedAgain(t *testing.T) {
 
 		writer := w.writer().ServiceWriter
 		testkit.Must(w, putWithin(w, 300*time.Millisecond, writer, row("hasty", "v")))
-		time.Sleep(100 * time.Millisecond)
 		wantDuplicate(w, "a put that has time", putWithin(w, time.Second, writer, row("patient", "w")))
+	})
+}
+
+func TestAShortDeadlineStartsNoListing(t *testing.T) {
+	inWorld(t, "", func(w *world) {
+		w.plant(row("old", "v"))
+		testkit.Value(w.js.Conn().Subscribe(natsperm.ExportAsk("test")+"*", func(m *nats.Msg) {
+			time.Sleep(10 * time.Millisecond)
+			_ = m.Respond([]byte(`{"taken":[false]}`)) // the last put shows a failure
+		}))
+		testkit.Must(w, w.js.Conn().Flush())
+
+		writer := w.writer()
+		err := putWithin(w, 4*time.Millisecond, writer.ServiceWriter, row("hasty", "w"))
+		if !errors.Is(err, kv.ErrNotWritten) {
+			w.Errorf("got %v from a put without time, want ErrNotWritten", err)
+		}
+		testkit.Must(w, putWithin(w, time.Second, writer.ServiceWriter, row("patient", "x")))
+		if bytes.Contains(writer.sent.Bytes(), []byte("CONSUMER.CREATE")) {
+			w.Error("the writer has listed the table, want only questions to the node")
+		}
 	})
 }
 

@@ -126,6 +126,9 @@ func (c *claimant) addAnswered(ctx context.Context, table *unique.Table, asOf ui
 	}
 
 	answer := table.Ask(ctx, question)
+	if answer == nil && ctx.Err() != nil { // that says nothing about the nodes, so it starts no listing
+		return false, ctx.Err()
+	}
 	for i, isTaken := range answer {
 		if isTaken {
 			c.addRival(Rival{Tuple: q.Tuples[i], isConfirmed: true})

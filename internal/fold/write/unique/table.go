@@ -3,6 +3,7 @@ package unique
 import (
 	"context"
 	"encoding/json"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -25,8 +26,9 @@ type Table struct {
 
 	mu       sync.Mutex
 	askAfter time.Time
-	overdue  int // open questions whose callers have stopped waiting
 	written  map[string]Row
+	// abandoned has the times at which the open questions began whose callers have stopped waiting.
+	abandoned []time.Time
 }
 
 // Row has the unique values that a row has at a revision.
@@ -86,13 +88,18 @@ type Answer struct {
 // A question goes to up to askedNodes that can't tell. The next one then waits for pauseIfUnfit.
 const askedNodes, pauseIfUnfit = 3, time.Second
 
+// A node that is well may take leastWait to answer, or slowAfter if it is distant or busy.
+const leastWait, slowAfter = 25 * time.Millisecond, 250 * time.Millisecond
+
 // Ask returns Answer.IsTaken, or nil if no node has answered lately.
 //
-// It waits for at most half of the time that ctx has left, since the write needs the rest. The question then stays
-// open, and further calls ask none until it shows whether the node was silent or only slow.
+// It waits for half of the time that ctx has left, since the write needs the rest, but for leastWait at least. The
+// question then stays open. Once it is older than slowAfter, further calls ask none until it shows whether the node was
+// silent or only slow. So one call with a short deadline does not make the others list the table.
 func (t *Table) Ask(ctx context.Context, q Question) []bool {
 	t.mu.Lock()
-	isPaused := t.overdue > 0 || time.Now().Before(t.askAfter)
+	isSlow := func(began time.Time) bool { return time.Since(began) >= slowAfter }
+	isPaused := slices.ContainsFunc(t.abandoned, isSlow) || time.Now().Before(t.askAfter)
 	t.mu.Unlock()
 	if isPaused {
 		return nil
@@ -100,30 +107,28 @@ func (t *Table) Ask(ctx context.Context, q Question) []bool {
 
 	var halfway <-chan time.Time
 	if deadline, ok := ctx.Deadline(); ok {
-		halfway = time.After(time.Until(deadline) / 2)
+		halfway = time.After(max(time.Until(deadline)/2, leastWait))
 	}
-	answer := make(chan []bool, 1)
+	began, answer := time.Now(), make(chan []bool, 1)
 	go func() { answer <- t.ask(context.WithoutCancel(ctx), q) }()
 	select {
 	case isTaken := <-answer:
 		return isTaken
 	case <-ctx.Done():
-		return nil
 	case <-halfway:
 	}
 
-	t.addOverdue(1)
-	go func() {
-		<-answer
-		t.addOverdue(-1)
-	}()
-	return nil
-}
-
-func (t *Table) addOverdue(n int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.overdue += n
+	t.abandoned = append(t.abandoned, began)
+	go func() {
+		<-answer
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		i := slices.Index(t.abandoned, began)
+		t.abandoned = slices.Delete(t.abandoned, i, i+1)
+	}()
+	return nil
 }
 
 // ask is Ask without a deadline. If no node can tell, it sets askAfter.

@@ -94,8 +94,9 @@ type presentBucket struct {
 func (b *presentBucket) isHeldBy(s survivor) bool {
 	isSetBack := s.Log == b.log
 	if p := b.recovery; p != nil {
-		isOfLaterLoss := s.Written > p.Issued || (isSetBack && s.Obeyed >= p.Issued)
-		if !isOfLaterLoss { // it is a straggler
+		isOfLaterBucket := s.Log > p.Issued
+		isSetBackAgain := isSetBack && (s.Written > p.Issued || s.Obeyed >= p.Issued)
+		if !isOfLaterBucket && !isSetBackAgain { // it is a straggler, or of another environment
 			return false
 		}
 	}

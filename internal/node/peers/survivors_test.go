@@ -30,7 +30,8 @@ func TestWhichSurvivorsHoldABucket(t *testing.T) {
 		"a straggler":           {survivor{Log: earlier, Written: 10, Obeyed: 10}, recovered, false},
 		"set back, straggler":   {survivor{Log: present, Written: 10, Obeyed: 9}, recovered, false},
 		"later writes":          {survivor{Log: present, Written: 11}, recovered, true},
-		"a later bucket":        {survivor{Log: 3, Written: 11}, recovered, true},
+		"a later bucket":        {survivor{Log: 11, Written: 12}, recovered, true},
+		"another environment":   {survivor{Log: 3, Written: 11}, recovered, false},
 		"has used the permit":   {survivor{Log: present, Written: 9, Obeyed: 10}, recovered, true},
 	} {
 		c.bucket.log = present

@@ -53,7 +53,8 @@ func (a *Attempt) Accept(ctx context.Context, upTo uint64) (isNew bool, _ error)
 	hasMarks := (s.Unconfirmed > 0 || s.UnmarkedTo != 0) && a.AsOf <= upTo
 	hasGaps := a.Record.AsOf != 0 && a.Accepted < upTo
 	endsPurgeSeen := a.PurgeSeen != 0 && a.PurgeSeen <= upTo
-	if a.UpTo(kept.PrefixesOf(f.cfg.Scope)) > upTo || !(hasMarks || hasGaps || endsPurgeSeen) {
+	endsPurge := a.SawPurge && s.PendingAudit.At <= upTo
+	if a.UpTo(kept.PrefixesOf(f.cfg.Scope)) > upTo || !(hasMarks || hasGaps || endsPurgeSeen || endsPurge) {
 		return false, nil
 	}
 
@@ -62,6 +63,9 @@ func (a *Attempt) Accept(ctx context.Context, upTo uint64) (isNew bool, _ error)
 		r := &f.fill.record
 		r.Accepted, r.Skipped = max(r.Accepted, upTo), false
 		f.log.purgeSeen.clear(upTo)
+		if endsPurge {
+			f.log.purgeSeen.clear(layout.AnyRevision)
+		}
 		return nil
 	})
 	if err == nil && hasMarks {

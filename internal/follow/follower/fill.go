@@ -201,7 +201,7 @@ type Attempt struct {
 	// AwaitsRows is that of Status, and PurgeSeen that of layout.Facts, if a peer can end it.
 	AwaitsRows bool
 	PurgeSeen  uint64
-	// SawPurge is true if it is layout.AnyRevision, which only the rows of a new confirmation end.
+	// SawPurge is true if it is layout.AnyRevision, which only an operator or the rows of a new confirmation end.
 	SawPurge     bool
 	confirmation layout.Confirmation
 }

@@ -2,7 +2,10 @@ package peers
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
 	"testing"
+	"time"
 
 	"github.com/typedfold/fold/internal/follow/kept"
 	"github.com/typedfold/fold/internal/store/layout"
@@ -60,5 +63,18 @@ func TestAStaleStoreKeepsItsRecordOfWhatItHasMissed(t *testing.T) {
 	offer, want := testkit.Value(kept.ReadOffer(snap)), earlier.Lose(9, 20)
 	if !offer.Missed.Equal(want) || offer.Missed.Accepted != 20 || offer.Confirmation != (layout.Confirmation{}) {
 		t.Errorf("got the offer %+v, want the gaps %v, accepted up to 20, and no confirmation", offer, want.Revisions)
+	}
+}
+
+func TestTheRequestOfAKilledCommandExpires(t *testing.T) {
+	path := filepath.Join(t.TempDir(), layout.ConfirmedGapFile)
+	testkit.Must(t, os.WriteFile(path, []byte(layout.ConfirmedGap(7, 9)), 0o600))
+	if log, upTo, ok := readRequest(path); log != 7 || upTo != 9 || !ok {
+		t.Errorf("got %d, %d, %t from a new file; want 7, 9, true", log, upTo, ok)
+	}
+
+	testkit.Must(t, os.Chtimes(path, time.Time{}, time.Now().Add(-time.Hour)))
+	if _, _, ok := readRequest(path); ok {
+		t.Error("got a request from a file that is an hour old, want none")
 	}
 }

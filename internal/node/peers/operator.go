@@ -27,11 +27,22 @@ func (x *filler) isConfirmed(s *follower.Status) bool {
 		doubt = max(doubt, purgeSeen)
 	}
 
-	var log int64
-	var upTo uint64
-	text, _ := os.ReadFile(store.SidePath(x.Dir, layout.ConfirmedGapFile)) // it exists only while the command runs
+	log, upTo, ok := readRequest(store.SidePath(x.Dir, layout.ConfirmedGapFile))
+	return ok && log == x.f.LogCreated() && upTo >= doubt
+}
+
+// requestLife is longer than the command waits for a node.
+const requestLife = 2 * time.Minute
+
+// readRequest returns what the command has written. It ignores the file of a command that was killed, which would
+// otherwise confirm each later doubt that has no revision.
+func readRequest(path string) (log int64, upTo uint64, ok bool) {
+	if info, err := os.Stat(path); err != nil || time.Since(info.ModTime()) > requestLife {
+		return 0, 0, false
+	}
+	text, _ := os.ReadFile(path) // the command may have just removed it
 	_, err := fmt.Sscan(string(text), &log, &upTo)
-	return err == nil && log == x.f.LogCreated() && upTo >= doubt
+	return log, upTo, err == nil
 }
 
 func (x *filler) confirm(ctx context.Context) error {

@@ -129,6 +129,24 @@ func TestGivingUpEndsTheAlertsButABetterStoreStillHeals(t *testing.T) {
 	})
 }
 
+func TestGivingUpEndsTheAlertAfterAPurge(t *testing.T) {
+	withGraveyard(t, natskv.BucketConfig{MaxAge: 1000 * time.Hour}, func(g *graveyard) {
+		inMemory := g.resume(routes, "", keeps, fold.InMemory())
+		for _, domain := range []string{"a", "b", "c"} {
+			g.route(domain, 0)
+		}
+		time.Sleep(time.Minute)
+		g.purge("route.t.a")
+		time.Sleep(20 * time.Minute)
+		inMemory.wantProblems("audit_pending")
+		g.giveUp()
+		time.Sleep(3 * time.Minute)
+		inMemory.wantProblems()
+		time.Sleep(time.Hour)
+		inMemory.wantProblems()
+	})
+}
+
 func TestGivingUpCoversNoLaterGapAndNoStoppedStore(t *testing.T) {
 	withGraveyard(t, brief, func(g *graveyard) {
 		a, b := g.start(routes, keeps), g.start(routes, keeps)

@@ -26,7 +26,7 @@ func (k *tableSink) appendRemovalOps(ops []store.Op, t *table, batches []*follow
 			if op == OpPut || !t.changesRow(op) || u.Rejected {
 				continue
 			}
-			isNews, err := k.isNewRemoval(u, now)
+			notBefore, isNews, err := k.dateRemoval(u, now)
 			if err != nil {
 				return ops, err
 			}
@@ -34,24 +34,33 @@ func (k *tableSink) appendRemovalOps(ops []store.Op, t *table, batches []*follow
 				continue
 			}
 			keys = append(keys, u.Key)
-			if u.UnixNano != 0 && u.Time().Before(earliest) {
-				earliest = u.Time()
+			if notBefore.Before(earliest) {
+				earliest = notBefore
 			}
 		}
 	}
 	return t.removals.AppendOps(ops, k.store, keys, earliest, now)
 }
 
-// isNewRemoval reports whether a removal is recent, or removes a row that the store still has after a long absence.
-func (k *tableSink) isNewRemoval(u *kv.Update, now time.Time) (bool, error) {
-	if u.UnixNano == 0 || now.Sub(u.Time()) <= layout.RemovalsLast {
-		return true, nil
-	}
-	if k.stats.predates(u.Version.Seq()) {
-		return false, nil
+// dateRemoval returns the earliest time at which a key may have been deleted. isNews is true if the removal is recent,
+// or removes a row that the store still has after a long absence.
+func (k *tableSink) dateRemoval(u *kv.Update, now time.Time) (notBefore time.Time, isNews bool, _ error) {
+	switch {
+	case u.UnixNano == 0 && u.Reason == kv.ReasonRepair: // the delete has followed the row, at an unknown time
+		row, hasRow, err := store.RowHeader(k.store, u.Key)
+		if hasRow && row.UnixNano != 0 {
+			return time.Unix(0, row.UnixNano), true, err
+		}
+		return now, true, err
+	case u.UnixNano == 0:
+		return now, true, nil
+	case now.Sub(u.Time()) <= layout.RemovalsLast:
+		return u.Time(), true, nil
+	case k.stats.predates(u.Version.Seq()):
+		return now, false, nil
 	}
 	_, hasRow, err := store.RowHeader(k.store, u.Key)
-	return hasRow, err
+	return u.Time(), hasRow, err
 }
 
 // listUnserved adds the keys that have no row, but may have a resource. It reads the rejected keys first, so that one

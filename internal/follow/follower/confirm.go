@@ -48,12 +48,15 @@ func (a *Attempt) Confirm(ctx context.Context) error {
 
 // Accept ends the report of the store's gaps, and its marks, unless a gap is later than a revision. The store keeps its
 // record of the gaps. It reports whether anything has changed.
-func (a *Attempt) Accept(ctx context.Context, upTo uint64) (isNew bool, _ error) {
+//
+// toldUpTo is the part of upTo that an operator gave up while this node ran. Only that covers a purge, which has no
+// revision of its own: a peer's word may be older than the purge.
+func (a *Attempt) Accept(ctx context.Context, upTo, toldUpTo uint64) (isNew bool, _ error) {
 	f, s := a.f, a.f.Status()
 	hasMarks := (s.Unconfirmed > 0 || s.UnmarkedTo != 0) && a.AsOf <= upTo
 	hasGaps := a.Record.AsOf != 0 && a.Accepted < upTo
 	endsPurgeSeen := a.PurgeSeen != 0 && a.PurgeSeen <= upTo
-	endsPurge := a.SawPurge && s.PendingAudit.At <= upTo
+	endsPurge := a.SawPurge && toldUpTo != 0 && s.PendingAudit.At <= toldUpTo
 	if a.UpTo(kept.PrefixesOf(f.cfg.Scope)) > upTo || !(hasMarks || hasGaps || endsPurgeSeen || endsPurge) {
 		return false, nil
 	}

@@ -75,11 +75,12 @@ func (x *filler) acceptGaps(ctx context.Context, a *follower.Attempt) error {
 	if !x.wants(a) || !x.f.KeepsRows() {
 		return nil
 	}
-	upTo := max(x.search.accepted, x.readGivenUp(ctx, a))
+	givenUp := x.readGivenUp(ctx, a)
+	upTo := max(x.search.accepted, givenUp)
 	if upTo == 0 {
 		return nil
 	}
-	isNew, err := a.Accept(ctx, upTo)
+	isNew, err := a.Accept(ctx, upTo, givenUp)
 	if isNew {
 		x.Logger.Info("fold: an operator has given up the updates that this node has missed",
 			"bucket", x.Bucket, "revision", upTo)

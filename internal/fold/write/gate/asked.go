@@ -304,6 +304,6 @@ func (e unansweredError) Error() string {
 // Hint returns advice for the operator.
 func (unansweredError) Hint() string {
 	return "run a node that has the row in its scope, and give it and this user the role writer; " +
-		"a user in another account must import _FOLD.BUCKET.export.* and _FOLD.BUCKET.exporting.*; " +
+		"another account must share _FOLD.BUCKET.export.* and _FOLD.BUCKET.exporting.* with that of the nodes; " +
 		"Put, and Delete without At, need no node"
 }

@@ -76,6 +76,8 @@ func (f *Follower) loadFill(facts layout.Facts, beginsToKeep bool) (err error) {
 	return nil
 }
 
+func (s *fillState) isMarking() bool { return s.marking.Load()%2 == 1 }
+
 func (f *Follower) lackPath() string { return store.SidePath(f.cfg.Store.Info().Path, layout.LackFile) }
 
 // startOver replaces what the store has missed, since its rows now have another origin.
@@ -372,7 +374,9 @@ func (a *Attempt) filled(checked bool, inherited kv.AuditReason) machine.Input {
 		f.endAudit()
 	}
 
-	whole := f.fill.record.UpTo(kept.PrefixesOf(f.cfg.Scope)) == 0 && f.notes.unconfirmed.Load() == 0
+	// An audit's marks that are on their way to the store count too, or the node would be ready just before them.
+	hasMarks := f.fill.isMarking() || f.notes.unconfirmed.Load() != 0
+	whole := f.fill.record.UpTo(kept.PrefixesOf(f.cfg.Scope)) == 0 && !hasMarks
 	if whole {
 		f.audits.loadDoubt = 0
 	}

@@ -2,7 +2,7 @@ package projections
 
 import (
 	"context"
-	"sync/atomic"
+	"sync"
 	"testing"
 	"time"
 
@@ -24,18 +24,18 @@ func TestReconcileWaitsForARebuild(t *testing.T) {
 		totals, _ := w.truth("2", w.tail())
 		ctx, cancel := context.WithTimeout(w.ctx, 5*time.Minute)
 		defer cancel()
-		var calls atomic.Int64
+		var called sync.Map // a row that is newer than a delete gets two calls
 		err := p.Counter.Reconcile(ctx, func(_ context.Context, key tf.CounterKey, row *pb.Counter) error {
-			if _, hasRow := totals[key]; hasRow || row != nil { // the keys that were deleted get a call too
-				calls.Add(1)
-			}
+			called.Store(key, true)
 			if row.GetTotal() != totals[key] {
 				w.Errorf("%v: got %v, want a total of %d", key, row, totals[key])
 			}
 			return nil
 		}, runtime.Workers(2))
-		if int(calls.Load()) != len(totals) {
-			w.Errorf("%d calls for %d rows: %v", calls.Load(), len(totals), err)
+		for key := range totals {
+			if _, ok := called.Load(key); !ok {
+				w.Errorf("got no call for %v, want one; Reconcile returns %v", key, err)
+			}
 		}
 	})
 }

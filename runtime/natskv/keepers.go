@@ -70,12 +70,12 @@ func (l bulkLog) HasKeeper(ctx context.Context) bool {
 		return search.found
 	default:
 	}
-	ctx, cancel := bucket.WithHalfTheTime(ctx)
+	halfway, cancel := bucket.WithHalfTheTime(ctx)
 	defer cancel()
 	select {
 	case <-search.done:
 		return search.found
-	case <-ctx.Done():
+	case <-halfway.Done():
 		return false
 	}
 }

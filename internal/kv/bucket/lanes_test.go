@@ -175,6 +175,7 @@ func TestEachAnswerOfALaneIsTrue(t *testing.T) {
 			}
 			all.Wait()
 			time.Sleep(time.Second)
+			synctest.Wait() // for the batches that have outlasted their callers
 
 			for _, r := range results {
 				end := len(r.batch.Ops) - 1

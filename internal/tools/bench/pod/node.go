@@ -32,6 +32,9 @@ func runNode(ctx context.Context, step, url, dir string) {
 	db := rig.Must(fold.Open(ctx, rig.Must(fold.Connect(ctx, url)), dir, routesv1fold.Edge, options...))
 	rig.Check(db.WaitHydrated(ctx))
 	<-happened
+	if step == export {
+		awaitArtifact(db.Node)
+	}
 	fmt.Println("done")
 
 	rig.Must(io.Copy(io.Discard, os.Stdin))
@@ -41,7 +44,21 @@ func runNode(ctx context.Context, step, url, dir string) {
 	rig.Check(db.Close())
 }
 
-// report calls happened at the event that proves the step. The proof of an export is the other node's restore.
+// awaitArtifact waits for the node's first scheduled export.
+func awaitArtifact(n *fold.Node) {
+	for {
+		switch s := n.Status(); {
+		case s.Export == nil:
+		case s.Export.Failures > 0:
+			rig.Fatalf("the export fails: %+v", s.Side)
+		case s.Export.Revision != 0:
+			return
+		}
+		time.Sleep(100 * time.Millisecond)
+	}
+}
+
+// report calls happened at the event that proves the step.
 func report(step string, happened func()) fold.Option {
 	after := func(plan protocol.Plan) func(*runtime.RepairReport) {
 		return func(r *runtime.RepairReport) {

@@ -155,14 +155,18 @@ func TestShortCallsTakeOnlyADeadHoldersLock(t *testing.T) {
 				}
 			}
 
-			a.Crash()
+			lastAlive := time.Now()
+			a.Crash() // it may wait for the holder's function
 			died := time.Now()
 			for !lockWithin(t, b, ttl/20) && time.Since(died) < 3*ttl {
 				time.Sleep(pause)
 			}
 			least, most := ttl*3/4, ttl+ttl/10+pause
-			if took := time.Since(died); took < least || took > most {
-				t.Errorf("the lock was free %v after its holder's death, want %v to %v", took, least, most)
+			if took := time.Since(lastAlive); took < least {
+				t.Errorf("the lock was free %v after its holder's crash began, want %v at least", took, least)
+			}
+			if took := time.Since(died); took > most {
+				t.Errorf("the lock was free %v after its holder's death, want %v at most", took, most)
 			}
 		})
 	}

@@ -161,7 +161,7 @@ func TestShortCallsTakeOnlyADeadHoldersLock(t *testing.T) {
 			for !lockWithin(t, b, ttl/20) && time.Since(died) < 3*ttl {
 				time.Sleep(pause)
 			}
-			least, most := ttl*3/4, ttl+ttl/10+pause
+			least, most := ttl*7/10, ttl+ttl/10+pause // heartbeats are up to 0.3 TTLs apart
 			if took := time.Since(lastAlive); took < least {
 				t.Errorf("the lock was free %v after its holder's crash began, want %v at least", took, least)
 			}
